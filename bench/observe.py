@@ -22,16 +22,16 @@ LOAD = os.path.join(TARGET, "traceload")
 IDLE_SECONDS = 5
 # Lines of traceload, with names for their numbers.
 FIGURES = [
-    (r"([\d.]+) spans/s stored and synced, ([\d.]+) us of the node each", ["spans_s", "us_span"]),
-    (r"([\d.]+) spans/s and core; ([\d.]+) MiB", ["spans_s_core", "mib"]),
-    (r"([\d.]+) bytes a span", ["bytes_span"]),
-    (r"trace by its id: p50 ([\d.]+) ms, p99 ([\d.]+) ms", ["trace_p50_ms", "trace_p99_ms"]),
+    (r"([\d.]+) spans/s stored and synced, ([\d.]+) us of node CPU each", ["spans_s", "us_span"]),
+    (r"([\d.]+) spans/s per core; ([\d.]+) MiB", ["spans_s_core", "mib"]),
+    (r"([\d.]+) bytes per span", ["bytes_span"]),
+    (r"trace by ID: p50 ([\d.]+) ms, p99 ([\d.]+) ms", ["trace_p50_ms", "trace_p99_ms"]),
     (r"search by service and attribute: p50 ([\d.]+) ms, p99 ([\d.]+) ms", ["search_p50_ms", "search_p99_ms"]),
 ]
 
 
 class Server:
-    """Somebody who takes spans."""
+    """A server that accepts spans."""
 
     def __init__(self, name: str, program: list[str], otlp: int) -> None:
         self.name, self.otlp = name, otlp

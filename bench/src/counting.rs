@@ -1,4 +1,4 @@
-//! An allocator that counts.
+//! An allocator that counts allocations.
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
@@ -12,10 +12,10 @@ thread_local! {
     static HERE: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Whether anybody wants to know: counting itself takes time.
+/// Whether counting is enabled. It is off by default because it slows down allocation.
 static ON: AtomicBool = AtomicBool::new(false);
 
-/// `diwan`'s allocator with a count of what it hands out, of this thread and of all.
+/// Wraps the allocator that `diwan` uses, and counts allocations per thread and in total.
 #[derive(Debug)]
 pub struct Counting;
 
@@ -23,18 +23,18 @@ pub struct Counting;
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count();
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         unsafe { MiMalloc.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         unsafe { MiMalloc.dealloc(at, layout) }
     }
 
     unsafe fn realloc(&self, at: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         count();
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         unsafe { MiMalloc.realloc(at, layout, bytes) }
     }
 }
@@ -44,7 +44,7 @@ fn count() {
         return;
     }
     ALL.fetch_add(1, Relaxed);
-    // Not there any more while a thread ends.
+    // The thread-local counter is unavailable while the thread exits.
     let _ = HERE.try_with(|here| here.set(here.get() + 1));
 }
 
@@ -53,12 +53,12 @@ pub fn count_allocations(on: bool) {
     ON.store(on, Relaxed);
 }
 
-/// Allocations of this thread so far.
+/// Returns the number of allocations counted on this thread.
 pub fn allocations_here() -> u64 {
     HERE.get()
 }
 
-/// Allocations of all threads so far.
+/// Returns the number of allocations counted on all threads.
 pub fn allocations() -> u64 {
     ALL.load(Relaxed)
 }

@@ -1,5 +1,5 @@
-//! The service that every server under measurement offers, `com.diwan.bench.Echo:1.0`, as the Java one in
-//! `interop/java` has it.
+//! The `com.diwan.bench.Echo:1.0` service that every benchmarked server provides. It matches the
+//! Java service in `interop/java`.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,11 @@ use diwan_bolt::{Decoded, FrameTooLarge, FrameWriter, Head, decode, write_entry}
 
 pub mod counting;
 
-/// A business object of 20 fields with the types that real payloads mix, in the order of the Java class.
+/// A business object with 20 fields of typical types. The fields are in the same order as in the
+/// Java class.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.diwan.bench.Order")]
-#[expect(
-    missing_docs,
-    reason = "the names say it; the Java class is the specification"
-)]
+#[expect(missing_docs, reason = "the fields mirror the Java class")]
 pub struct Order {
     pub order_id: String,
     pub user_id: String,
@@ -39,13 +37,10 @@ pub struct Order {
     pub address: Option<Address>,
 }
 
-/// Where an order goes.
+/// The delivery address of an order.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.diwan.bench.Address")]
-#[expect(
-    missing_docs,
-    reason = "the names say it; the Java class is the specification"
-)]
+#[expect(missing_docs, reason = "the fields mirror the Java class")]
 pub struct Address {
     pub street: String,
     pub city: String,
@@ -72,21 +67,21 @@ impl std::fmt::Display for BusinessException {
     }
 }
 
-/// Does no work of its own: what is measured is the framework.
+/// A service that does no work, so that benchmarks measure only the framework.
 #[diwan::service(interface = "com.diwan.bench.Echo", version = "1.0")]
 pub trait Echo {
-    /// The text.
+    /// Returns `text`.
     async fn echo(&self, text: String) -> String;
-    /// The order.
+    /// Returns `order`.
     async fn order(&self, order: Order) -> Order;
-    /// Nothing.
+    /// Does nothing.
     #[rpc(oneway)]
     async fn oneway(&self, text: String);
     /// Always throws [`BusinessException`] with `text` as its message.
     async fn fail(&self, text: String) -> Result<String, BusinessException>;
 }
 
-/// The implementation.
+/// The implementation of the `Echo` service.
 #[derive(Clone, Copy, Debug)]
 pub struct EchoService;
 
@@ -109,26 +104,28 @@ impl Echo for EchoService {
     }
 }
 
-/// A request frame of Java's client 5.13.2 that carries the sample order.
+/// A request frame with the sample order, recorded from SOFARPC's Java client 5.13.2.
 const ORDER_FRAME: &[u8] = include_bytes!("../frames/bolt-order.bin");
 
-/// The sample order that all measurements share, as the Java client sent it.
+/// Returns the sample order that all benchmarks use, as the Java client sent it.
 ///
 /// # Panics
-/// When the recording does not hold it.
+///
+/// Panics if the recorded frame does not contain an order.
 pub fn recorded_order() -> Order {
     let Ok(Decoded::Frame { frame, .. }) = decode(ORDER_FRAME, 1 << 20) else {
-        panic!("the recording is no frame");
+        panic!("the recording is not a valid frame");
     };
     let mut decoder = Decoder::new(frame.content);
     let read = decoder.skip().and_then(|()| Order::decode(&mut decoder));
-    read.expect("the recording holds a request and an order")
+    read.expect("the recording must contain a request and an order")
 }
 
-/// A request frame for a method of one `long`.
+/// Encodes a request frame for a method with one `long` parameter.
 ///
 /// # Errors
-/// When a name is too long for a frame.
+///
+/// Fails if a name is too long for a frame.
 pub fn number_request(service: &str, method: &str) -> Result<Vec<u8>, FrameTooLarge> {
     let mut out = Vec::new();
     let class = "com.alipay.sofa.rpc.core.request.SofaRequest";

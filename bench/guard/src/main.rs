@@ -1,4 +1,5 @@
-//! Nanoseconds of a guarded call, here and by other crates, in turns: cargo run --release
+//! Measures the time of a guarded call, in nanoseconds, with Diwan and with other crates in
+//! alternating rounds. Run it with `cargo run --release`.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::hint::black_box;
@@ -14,7 +15,7 @@ struct Counting;
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 static BYTES: AtomicU64 = AtomicU64::new(0);
 
-// SAFETY: it only counts what it passes on.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.fetch_add(1, Relaxed);
@@ -33,7 +34,8 @@ static ALLOCATOR: Counting = Counting;
 const CALLS: u64 = 2_000_000;
 const ROUNDS: usize = 7;
 
-/// A call whose time somebody has read already: a microsecond later each.
+/// Makes one guarded call without reading the clock. The simulated time advances by one microsecond
+/// per call.
 fn guarded(resource: &Resource, now_ns: &mut u64) {
     let (call, mut entry) = (Call { is_inbound: false, ..Call::default() }, Entry::default());
     *now_ns += 1_000;
@@ -90,7 +92,7 @@ fn main() {
     })]);
     let cases: Vec<Case<'_>> = vec![
         ("diwan: limit, breaker, statistics", 1, CALLS, Box::new(of("r"))),
-        ("diwan: the same, two threads", 2, CALLS, Box::new(of("r"))),
+        ("diwan: with rules, two threads", 2, CALLS, Box::new(of("r"))),
         ("diwan: no rules", 1, CALLS, Box::new(of("free"))),
         ("governor: limit", 1, CALLS, Box::new(move || {
             let governor = governor.clone();
@@ -105,7 +107,7 @@ fn main() {
                 entry.exit();
             }
         }))),
-        ("sentinel-core: the same, two threads", 2, CALLS / 10, Box::new(|| Box::new(|| {
+        ("sentinel-core: limit, two threads", 2, CALLS / 10, Box::new(|| Box::new(|| {
             if let Ok(entry) = sentinel_core::EntryBuilder::new("r".into()).build() {
                 entry.exit();
             }
@@ -124,7 +126,7 @@ fn main() {
     let resource = guard.resource("r");
     let (before, mut now_ns) = (ALLOCATIONS.load(Relaxed), 1_800_000_000_000_000_000);
     (0..100_000).for_each(|_| guarded(&resource, &mut now_ns));
-    println!("{:40} {:8}", "allocations of 100,000 calls", ALLOCATIONS.load(Relaxed) - before);
+    println!("{:40} {:8}", "allocations in 100,000 calls", ALLOCATIONS.load(Relaxed) - before);
     let all = r#"{"flow": [{"resource": "x.*", "count": 100, "regex": true}], "degrade": [{"resource": "x.*", "regex": true, "grade": 1, "count": 0.5, "timeWindow": 1}]}"#;
     guard.set_rules(Rules::parse(all).unwrap());
     let before = BYTES.load(Relaxed);

@@ -1,4 +1,4 @@
-//! An executor of XXL-JOB that does nothing, fast: it takes every run, calls back in batches, and remembers what came.
+//! A no-op XXL-JOB executor. It accepts and records every run, and reports the results in batches.
 
 use std::io::{self, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -8,21 +8,22 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::http::{self, Connection};
 
-/// How often results are sent.
+/// Interval between result callbacks.
 const BATCH: Duration = Duration::from_millis(10);
-/// XXL-JOB's executors register every 30 s; a node that was killed is to know of us sooner.
+/// Interval between registrations. It is shorter than XXL-JOB's 30 s, so that a restarted node
+/// finds the executor sooner.
 const BEAT: Duration = Duration::from_secs(5);
 
-/// A run as it came.
+/// A run that the executor received.
 #[derive(Clone, Copy, Debug)]
 pub struct Run {
-    /// The job's number.
+    /// Job ID.
     pub job: u64,
-    /// `logId`
+    /// Run ID (XXL-JOB's `logId`).
     pub id: u64,
-    /// `logDateTime`
+    /// Due time (XXL-JOB's `logDateTime`), in milliseconds since the Unix epoch.
     pub due_ms: u64,
-    /// How much later it came.
+    /// Delay between the due time and the arrival of the run, in microseconds.
     pub late_us: u64,
 }
 
@@ -32,21 +33,23 @@ struct Runs {
     results: Vec<u64>,
 }
 
-/// The nodes' ports for executors, and their token.
+/// Addresses and access token of the scheduler nodes.
 pub struct Admins {
-    /// HOST:PORT of each.
+    /// Address of each node's port for executors, as `HOST:PORT`.
     pub addresses: Vec<String>,
-    /// `job.access_token`
+    /// Value of the nodes' `job.access_token` setting.
     pub token: String,
 }
 
-/// An executor at work. It ends with the process.
+/// A running executor. Its threads run until the process exits.
 pub struct Executor(Arc<Mutex<Runs>>);
 
 impl Executor {
-    /// Listens on loopback and registers as one of `app`.
+    /// Listens on the loopback interface and registers as an executor of `app`.
+    ///
     /// # Errors
-    /// There is no port, or no thread.
+    ///
+    /// Fails if no port can be bound or a thread cannot be started.
     pub fn start(app: &str, admins: Arc<Admins>) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let address = listener.local_addr()?;
@@ -80,7 +83,7 @@ impl Executor {
                         "{{\"logId\":{id},\"logDateTim\":1,\"handleCode\":200,\"handleMsg\":\"\"}}"
                     )
                 };
-                // As many as a node takes at once.
+                // A node accepts at most 1,000 results per request.
                 for batch in results.chunks(1_000) {
                     let body: Vec<String> = batch.iter().map(result).collect();
                     client.post("callback", &format!("[{}]", body.join(",")));
@@ -90,7 +93,7 @@ impl Executor {
         Ok(Self(runs))
     }
 
-    /// What came since the last time.
+    /// Returns the runs received since the previous call.
     #[must_use]
     pub fn take(&self) -> Vec<Run> {
         std::mem::take(&mut lock(&self.0).new)
@@ -119,7 +122,7 @@ fn serve(stream: &TcpStream, runs: &Mutex<Runs>) -> Option<()> {
             runs.new.push(run);
             runs.results.push(run.id);
         }
-        // Nothing is ever under way here: XXL-JOB's own answer to `idleBeat`, too.
+        // Every request succeeds. For `idleBeat`, success means that no run is in progress.
         (&*stream)
             .write_all(b"HTTP/1.1 200 OK\r\nConnection: keep-alive\r\nContent-Type: application/json\r\nContent-Length: 23\r\n\r\n{\"code\":200,\"msg\":null}")
             .ok()?;
@@ -132,7 +135,7 @@ fn number(json: &str, key: &str) -> Option<u64> {
     rest[..end].parse().ok()
 }
 
-/// Posts to one node after the other, until one has taken it.
+/// An HTTP client that retries each request on the next node until one accepts it.
 struct Client {
     admins: Arc<Admins>,
     at: usize,

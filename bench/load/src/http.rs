@@ -1,15 +1,17 @@
-//! As much of HTTP/1.1 as peers need that send a length with each message.
+//! A minimal HTTP/1.1 implementation for peers that send `Content-Length` with every message.
 
 use std::io::{self, BufRead as _, BufReader, Error, ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// A peer that does not answer is given up.
+/// Read timeout of a connection.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The first line of a message, and its body.
+/// Reads an HTTP message and returns its first line and its body.
+///
 /// # Errors
-/// The connection ends, or it is no such message.
+///
+/// Fails if the connection closes or the message is malformed.
 pub fn read(reader: &mut BufReader<&TcpStream>) -> io::Result<(String, String)> {
     let (mut first, mut line, mut length) = (String::new(), String::new(), 0);
     if reader.read_line(&mut first)? == 0 {
@@ -30,16 +32,18 @@ pub fn read(reader: &mut BufReader<&TcpStream>) -> io::Result<(String, String)> 
     Ok((first, String::from_utf8(body).map_err(Error::other)?))
 }
 
-/// A connection for one request after the other.
+/// A keep-alive connection that sends one request at a time.
 pub struct Connection {
     address: String,
     stream: TcpStream,
 }
 
 impl Connection {
-    /// Connects to HOST:PORT.
+    /// Connects to `HOST:PORT`.
+    ///
     /// # Errors
-    /// Nobody listens.
+    ///
+    /// Fails if the connection cannot be established.
     pub fn open(address: &str) -> io::Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
@@ -48,18 +52,25 @@ impl Connection {
         Ok(Self { address, stream })
     }
 
-    /// Asks `METHOD PATH`, with a token of XXL-JOB; the answer's body if its status is 2xx.
+    /// Sends a `METHOD PATH` request with an XXL-JOB access token, and returns the response body.
+    ///
     /// # Errors
-    /// There is no answer, or another one: with its status and body.
+    ///
+    /// Fails if there is no response or its status is not 2xx. In the second case, the error
+    /// contains the status and the body.
     pub fn ask(&mut self, what: &str, token: &str, body: &str) -> io::Result<String> {
         let headers =
             format!("XXL-JOB-ACCESS-TOKEN: {token}\r\nContent-Type: application/json\r\n");
         self.send(what, &headers, body.as_bytes())
     }
 
-    /// The same with any headers, each with its end, and any body.
+    /// Sends a `METHOD PATH` request and returns the response body. Each line of `headers` must end
+    /// with CRLF.
+    ///
     /// # Errors
-    /// There is no answer, or another one: with its status and body.
+    ///
+    /// Fails if there is no response or its status is not 2xx. In the second case, the error
+    /// contains the status and the body.
     pub fn send(&mut self, what: &str, headers: &str, body: &[u8]) -> io::Result<String> {
         let head = format!(
             "{what} HTTP/1.1\r\nHost: {}\r\n{headers}Content-Length: {}\r\n\r\n",

@@ -1,4 +1,4 @@
-//! What load generators share.
+//! Code shared by the load generators.
 
 pub mod executor;
 pub mod histogram;

@@ -1,4 +1,4 @@
-//! Spans to measure with, as OpenTelemetry's libraries would send them.
+//! Generates benchmark spans like those that OpenTelemetry's libraries send.
 
 use std::ops::Range;
 
@@ -6,16 +6,17 @@ use diwan_otlp::{
     ExportTraceServiceRequest, KeyValue, Resource, ResourceSpans, ScopeSpans, Span, Value, kind,
 };
 
-/// A trace is a call through so many services.
+/// The services that every trace passes through.
 pub const SERVICES: [&str; 5] = ["gateway", "shop", "stock", "bank", "ledger"];
 
-/// The same number is the same trace.
+/// Derives a trace ID deterministically from `number`.
 pub fn trace_id(number: u64) -> [u8; 16] {
     let mixed = (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (u128::from(mixed) << 64 | u128::from(mixed.rotate_left(32) ^ number)).to_be_bytes()
 }
 
-/// These traces, which begin now: a span of 8 attributes in each service.
+/// Builds an export request for `traces`, which start at `now`. Each trace has one span with 8
+/// attributes per service.
 pub fn request(traces: Range<u64>, now: u64) -> ExportTraceServiceRequest {
     let of = |place: usize, service: &str| {
         let spans = traces.clone().map(|trace| span(trace, place as u64, now));

@@ -1,4 +1,5 @@
-//! Nanoseconds of processor time that a span with 4 attributes costs the thread that makes it, here and by OpenTelemetry's SDK, in turns: cargo run --release
+//! Measures the CPU time that a thread spends to record a span with 4 attributes, with Diwan and
+//! with OpenTelemetry's SDK in alternating rounds. Run it with `cargo run --release`.
 
 use std::net::TcpListener;
 use std::thread::sleep;
@@ -15,7 +16,8 @@ use tracing_subscriber::layer::SubscriberExt as _;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Spans after which whoever takes them is left some time: the queues of both are short.
+/// Number of spans between pauses. Both implementations have short queues, so the exporter needs
+/// time to drain them.
 const BATCH: u32 = 256;
 const PAUSE: Duration = Duration::from_millis(2);
 const BATCHES: u32 = 200;
@@ -23,7 +25,7 @@ const ROUNDS: usize = 9;
 
 static BOOK: Operation = Operation::new("book");
 
-/// Throws spans away.
+/// An exporter that discards all spans.
 #[derive(Debug)]
 struct Nowhere;
 
@@ -33,13 +35,14 @@ impl SpanExporter for Nowhere {
     }
 }
 
-/// Of this thread: others may be given its processor meanwhile.
+/// Returns the CPU time of this thread, which excludes the time when other threads run on its core.
 fn cpu() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// The median of many short batches: most of them are disturbed by nobody.
+/// Returns the median time per call over many short batches. Most short batches are not interrupted
+/// by other processes.
 fn time(one: &dyn Fn()) -> f64 {
     let batch = |_| {
         sleep(PAUSE);
@@ -53,7 +56,8 @@ fn time(one: &dyn Fn()) -> f64 {
 }
 
 fn main() -> std::io::Result<()> {
-    // Nobody answers there: spans wait, and are counted when there are too many.
+    // This listener never responds, so spans are queued until the queue overflows, and then counted
+    // as dropped.
     let silent = TcpListener::bind("127.0.0.1:0")?;
     Tracer::global().connect(Options {
         keep_one_in: 0,
@@ -77,13 +81,13 @@ fn main() -> std::io::Result<()> {
             }
             span.end();
         }),
-        ("diwan: span of tracing", &|| tracing::dispatcher::with_default(&by_diwan, traced)),
+        ("diwan: tracing span", &|| tracing::dispatcher::with_default(&by_diwan, traced)),
         ("tracing-opentelemetry", &|| tracing::dispatcher::with_default(&by_opentelemetry, traced)),
-        ("two readings of the clock", &|| {
+        ("two clock reads", &|| {
             std::hint::black_box((Instant::now(), Instant::now()));
         }),
     ];
-    // Only those whose names begin with it, and another number of rounds.
+    // The optional arguments are a prefix that selects cases by name, and the number of rounds.
     let wanted = std::env::args().nth(1).unwrap_or_default();
     let cases = cases.into_iter().filter(|(name, _)| name.starts_with(&wanted));
     let cases: Vec<_> = cases.collect();

@@ -1,4 +1,5 @@
-//! What a request allocates on a server: of a method that is ready at its first poll, and of one that is not.
+//! Counts a server's allocations per request, for a method that is ready at its first poll and for
+//! one that is not.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -10,12 +11,12 @@ use diwan_bench::counting::{Counting, allocations, count_allocations};
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
-/// Methods that allocate nothing of their own.
+/// A service whose methods do not allocate.
 #[diwan::service(interface = "com.diwan.bench.Alloc")]
 pub trait Alloc {
-    /// Ready at its first poll.
+    /// Completes at its first poll.
     async fn ready(&self, number: i64) -> i64;
-    /// Not ready at its first poll.
+    /// Yields once before it completes.
     async fn pending(&self, number: i64) -> i64;
 }
 

@@ -1,5 +1,8 @@
-//! What jobs that wait for their time cost the scheduler's state, without a node: `armed [COUNT]`. For each kind of schedule: bytes a job in
-//! memory and in a snapshot, how long a snapshot holds the log up, and how long it takes to load.
+//! Measures the cost of scheduled jobs in the scheduler's state machine, without a node:
+//! `armed [COUNT]`.
+//!
+//! For each kind of schedule, it prints the bytes per job in memory and in a snapshot, how long a
+//! snapshot blocks the log, and how long it takes to load.
 
 use std::time::{Duration, Instant};
 
@@ -15,16 +18,16 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 
-/// In processor time, which others do not disturb.
+/// Runs `act` and measures its CPU time, which other processes do not affect.
 fn timed<T>(act: impl FnOnce() -> T) -> (T, Duration) {
-    let cpu = || cpu_us(std::process::id()).expect("Linux says so");
+    let cpu = || cpu_us(std::process::id()).expect("cannot read the CPU time from /proc");
     let began = cpu();
     let value = act();
     (value, Duration::from_micros(cpu() - began))
 }
 
 fn memory() -> f64 {
-    rss_mb(std::process::id()).expect("Linux says so") * 1_048_576.0
+    rss_mb(std::process::id()).expect("cannot read the memory usage from /proc") * 1_048_576.0
 }
 
 fn apply(state: &mut Scheduler, command: Command) {
@@ -36,10 +39,10 @@ fn apply(state: &mut Scheduler, command: Command) {
         version: Scheduler::version(),
     };
     let answer = state.apply(context, command, &mut Output::default());
-    answer.expect("it is carried out");
+    answer.expect("the scheduler rejected the command");
 }
 
-/// A schedule of a kind, and what the handler is told.
+/// Returns a schedule of the given kind and the parameters for the job's handler.
 fn schedule(kind: &str, number: u64) -> (Schedule, String) {
     let cron = |cron: String| Schedule {
         cron: Some(cron),
@@ -106,13 +109,17 @@ fn measure(kind: &str, count: u64) {
     let froze = began.elapsed();
     let mut snapshot = Vec::new();
     let (written, wrote) = timed(|| write(&mut snapshot));
-    written.expect("memory takes it");
+    written.expect("cannot write the snapshot to memory");
     let (restored, read) =
         timed(|| Scheduler::restore(&state, &mut &snapshot[..], &mut Vec::new()));
-    let restored = restored.expect("it reads what it wrote");
-    assert!(restored.due().is_some(), "they are armed");
+    let restored = restored.expect("cannot restore the snapshot");
+    assert!(
+        restored.due().is_some(),
+        "no job is scheduled after the restore"
+    );
     println!(
-        "{count} {kind}: {bytes:.0} B of memory each, {} B in a snapshot; held up for {froze:.1?}, written in {wrote:.2?}, loaded in {read:.2?}",
+        "{count} {kind}: {bytes:.0} B of memory each, {} B in a snapshot; log blocked for \
+         {froze:.1?}, written in {wrote:.2?}, loaded in {read:.2?}",
         snapshot.len() as u64 / count
     );
 }
@@ -121,13 +128,13 @@ fn main() {
     let count = std::env::args()
         .nth(1)
         .map_or(Ok(1_000_000), |count| count.parse());
-    let count = count.expect("a number of jobs");
+    let count = count.expect("COUNT must be a number");
     if let Some(kind) = std::env::args().nth(2) {
         return measure(&kind, count);
     }
-    // Each in a process of its own, whose memory nobody had before.
+    // Each kind runs in a new process, so that reused memory does not distort the measurement.
     for kind in ["once", "hourly", "daily", "weekdays", "monthly"] {
-        let own = std::env::current_exe().expect("this program");
+        let own = std::env::current_exe().expect("cannot find the current executable");
         let run = std::process::Command::new(own)
             .args([&count.to_string(), kind])
             .status();

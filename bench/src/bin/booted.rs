@@ -1,4 +1,5 @@
-//! The service of `echo`, started by `#[diwan::main]`: what the framework costs beside a start by hand.
+//! The `echo` service started by `#[diwan::main]`. It measures the overhead of the framework
+//! compared with a manually configured server.
 
 use diwan::boot::{App, Result};
 use diwan_bench::{EchoServer, EchoService};

@@ -1,5 +1,8 @@
-//! Thousands of Nacos clients that listen to one configuration, in one process: how long until each holds a new value, with the listens and
-//! the query that the change draws. With `--query-seconds`, the clients instead query the value in a loop.
+//! Simulates thousands of Nacos clients that listen to one configuration.
+//!
+//! It measures the time until each client has a new value, including the listen requests and the
+//! query that a change causes. With `--query-seconds`, the clients query the value in a loop
+//! instead.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -26,14 +29,14 @@ use tokio::task::JoinSet;
 /// Prints a JSON line for each change.
 #[derive(Parser)]
 struct Arguments {
-    /// Nacos' HTTP port; gRPC is 1000 higher
+    /// Address of the Nacos HTTP port. The gRPC port is 1000 higher
     #[arg(default_value = "127.0.0.1:8848")]
     server: SocketAddr,
     #[arg(long, default_value_t = 10_000)]
     clients: usize,
     #[arg(long, default_value_t = 5)]
     changes: usize,
-    /// Of each value
+    /// Size of each value, in bytes
     #[arg(long, default_value_t = 1024)]
     bytes: usize,
     /// Measure queries per second for this long, instead of pushes
@@ -50,7 +53,7 @@ type Failure = Box<dyn Error + Send + Sync>;
 
 const GROUP: &str = "DEFAULT_GROUP";
 
-/// One message, or one after the other.
+/// A request body: either one message or a stream of messages.
 enum Outgoing {
     One(Option<Bytes>),
     Many(mpsc::UnboundedReceiver<Bytes>),
@@ -92,7 +95,7 @@ fn request(path: &str, body: Outgoing) -> Result<Request<Outgoing>, Failure> {
     Ok(request.header("te", "trailers").body(body)?)
 }
 
-/// Reads the messages of an answer.
+/// Reads the gRPC messages of a response.
 struct Messages(Response<Incoming>, BytesMut);
 
 impl Messages {
@@ -105,7 +108,7 @@ impl Messages {
                     return Ok(Payload::decode(message)?);
                 }
             }
-            let frame = self.0.frame().await.ok_or("the stream has ended")??;
+            let frame = self.0.frame().await.ok_or("the stream was closed")??;
             if let Ok(data) = frame.into_data() {
                 self.1.extend_from_slice(&data);
             }
@@ -168,7 +171,8 @@ async fn query(server: SocketAddr, data_id: String, deadline: Instant) -> Result
     Ok(count)
 }
 
-/// A client: says when it listens, and then each value that it holds.
+/// Runs one client. It sends an empty string to `holds` once it is listening, and then each value
+/// that it receives.
 async fn client(
     server: SocketAddr,
     data_id: String,
@@ -182,7 +186,7 @@ async fn client(
         context["md5"] = md5.into();
         json!({ "listen": true, "configListenContexts": [context] })
     };
-    // Until its stream is known there.
+    // Listen requests fail until the server has registered the client's stream.
     while ask(&mut sender, "ConfigBatchListenRequest", listen(&md5)).await?["resultCode"] != 200 {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -192,7 +196,7 @@ async fn client(
         let push: Value = serde_json::from_slice(push.json())?;
         let answer = json!({ "requestId": push["requestId"], "resultCode": 200 });
         say.send(written("ConfigChangeNotifyResponse", &answer))?;
-        // As Java's client: it asks what has changed, then for that, and listens again.
+        // Like the Java client, find out what changed, query the new value, and listen again.
         ask(&mut sender, "ConfigBatchListenRequest", listen(&md5)).await?;
         let value = ask(&mut sender, "ConfigQueryRequest", key.clone()).await?;
         md5 = value["md5"].as_str().unwrap_or_default().to_owned();
@@ -214,7 +218,7 @@ async fn publish(server: SocketAddr, data_id: &str, value: &str) -> Result<(), F
     if answer.status().is_success() {
         Ok(())
     } else {
-        Err(format!("publish: {}", answer.status()).into())
+        Err(format!("publishing failed with status {}", answer.status()).into())
     }
 }
 
@@ -278,7 +282,7 @@ async fn main() -> Result<(), Failure> {
                 },
                 _ = failure.changed() => {
                     let why = failure.borrow().clone().unwrap_or_default();
-                    return Err(format!("a client has ended: {why}; {listening} listened").into());
+                    return Err(format!("a client failed: {why}; {listening} clients were listening").into());
                 }
             }
         }
@@ -291,7 +295,7 @@ async fn main() -> Result<(), Failure> {
             "last_ms": ms(clients - 1),
         });
         println!("{line}");
-        // The listens that follow belong to this change.
+        // Let the clients listen again before the next change is measured.
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     Ok(())

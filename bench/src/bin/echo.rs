@@ -1,4 +1,4 @@
-//! The Rust server under measurement.
+//! The Rust echo server for the RPC benchmarks.
 
 use clap::Parser;
 use diwan::rpc::Server;
@@ -10,10 +10,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Serves com.diwan.bench.Echo:1.0 over Bolt.
 #[derive(Parser)]
 struct Arguments {
-    /// Where to listen.
+    /// Address to listen on.
     #[arg(long, default_value = "127.0.0.1:12200")]
     addr: String,
-    /// Worker threads; as many as cores may be used if it is not given.
+    /// Number of worker threads. The default is the number of available cores.
     #[arg(long)]
     workers: Option<usize>,
 }

@@ -1,4 +1,5 @@
-//! A log on an engine beside the engine's own single durable transaction, in turns: commands of 100 bytes, one and many in flight.
+//! Compares a log in an external store with a single durable transaction of that store, in
+//! alternating rounds. Commands have 100 bytes, and are sent both one at a time and concurrently.
 //!
 //! ```text
 //! enginelog --url etcd://127.0.0.1:2379/bench --rounds 5
@@ -21,13 +22,13 @@ use tokio::task::LocalSet;
 
 #[derive(Parser)]
 struct Arguments {
-    /// The engine
+    /// URL of the external log store
     #[arg(long)]
     url: Address,
     /// Rounds of each measurement
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// Seconds of each measurement
+    /// Duration of each measurement, in seconds
     #[arg(long, default_value_t = 3)]
     seconds: u64,
     /// Commands in flight
@@ -37,7 +38,7 @@ struct Arguments {
 
 const COMMAND_BYTES: usize = 100;
 
-/// Takes everything.
+/// A state machine that ignores all commands.
 struct Null;
 
 impl StateMachine for Null {
@@ -66,14 +67,14 @@ async fn measure(arguments: Arguments) {
     let own = format!("own-{}", std::process::id());
     client.open(&own).await.unwrap();
     let Reply::Head(head) = client.call(&own, Request::Look).await.unwrap() else {
-        panic!("no head");
+        panic!("expected a Head reply");
     };
     let take = Request::Take {
         seen: head.seen,
         owner: "v1 0 1000 bench".to_owned(),
     };
     let Reply::Taken { term } = client.call(&own, take).await.unwrap() else {
-        panic!("not taken");
+        panic!("cannot take ownership of the log");
     };
 
     let name = format!("log-{}", std::process::id());
@@ -120,7 +121,8 @@ async fn measure(arguments: Arguments) {
         let after = host.status()[0].counts;
         let blocks = after.applied.0 - before.applied.0;
         println!(
-            "own transaction p50 {:.0} us; one in flight p50 {:.0} us = {:.2}x; {} in flight {rate:.0}/s, p50 {:.1} ms, {blocks} blocks",
+            "store transaction p50 {:.0} us; one in flight p50 {:.0} us = {:.2}x; {} in \
+             flight {rate:.0}/s, p50 {:.1} ms, {blocks} blocks",
             micros(single),
             micros(one),
             micros(one) / micros(single),
@@ -133,7 +135,7 @@ async fn measure(arguments: Arguments) {
     }
     many.sort_by(f64::total_cmp);
     println!(
-        "medians: own {:.0} us, one in flight {:.0} us = {:.2}x, {} in flight {:.0}/s",
+        "medians: store transaction {:.0} us, one in flight {:.0} us = {:.2}x, {} in flight {:.0}/s",
         micros(median(singles.clone())),
         micros(median(ones.clone())),
         micros(median(ones)) / micros(median(singles)),
@@ -143,7 +145,8 @@ async fn measure(arguments: Arguments) {
     host.stop(Duration::from_secs(1)).await;
 }
 
-/// Keeps so many commands in flight for a time; how many were carried out, and how long each took.
+/// Keeps `in_flight` commands in flight for `time`. Returns the number of applied commands and the
+/// latency of each.
 async fn drive(
     log: &Rc<dyn ExternalLog>,
     in_flight: usize,

@@ -1,6 +1,9 @@
-//! How long a state machine with much state holds up its commands for a snapshot: `freeze [ENTRIES [VALUE_BYTES]]`. A [`Table`]
-//! is frozen, then written to while the frozen view lives; beside it the clone of a `HashMap` with the same entries. Then sagas, as many as
-//! entries, all of which wait for an answer: they are written while others start.
+//! Measures how long a snapshot blocks a state machine with a large state:
+//! `freeze [ENTRIES [VALUE_BYTES]]`.
+//!
+//! It freezes a [`Table`] and writes to it while the frozen view exists. For comparison, it clones
+//! a `HashMap` with the same entries. Finally, it writes a snapshot of `ENTRIES` waiting sagas
+//! while new sagas start.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -18,7 +21,7 @@ fn timed<T>(act: impl FnOnce() -> T) -> (T, Duration) {
     (value, began.elapsed())
 }
 
-/// Keys in an order that is not theirs.
+/// Maps consecutive numbers to scattered keys.
 fn key(number: u64, entries: u64) -> u64 {
     number.wrapping_mul(0x9E37_79B9_7F4A_7C15) % entries
 }
@@ -32,7 +35,7 @@ fn start(sagas: &mut Sagas, number: u64) {
         params: [("a".into(), json!(number).into())].into_iter().collect(),
     };
     let started = sagas.apply(1, command, &mut Vec::new());
-    started.expect("it starts");
+    started.expect("cannot start the saga");
 }
 
 fn freeze_sagas(count: u64) {
@@ -48,7 +51,7 @@ fn freeze_sagas(count: u64) {
         text: machine.to_string(),
     };
     let defined = shared.lock().apply(0, define, &mut Vec::new());
-    defined.expect("a machine");
+    defined.expect("cannot define the saga");
     (0..count).for_each(|number| start(&mut shared.lock(), number));
     let (write, froze) = timed(|| shared.machine().snapshot());
     let writer = std::thread::spawn(move || timed(|| write(&mut std::io::sink())));
@@ -59,8 +62,8 @@ fn freeze_sagas(count: u64) {
         slowest = slowest.max(took);
         std::thread::sleep(Duration::from_micros(100));
     }
-    let (written, wrote) = writer.join().expect("the writer");
-    written.expect("a sink takes everything");
+    let (written, wrote) = writer.join().expect("the snapshot writer panicked");
+    written.expect("cannot write the snapshot");
     println!(
         "{count} sagas frozen in {froze:.1?}, written in {wrote:.1?}; meanwhile {} started, the slowest in {slowest:.1?}",
         number - count
@@ -91,11 +94,12 @@ fn main() {
     };
     let (mean, slowest) = write(&mut table);
     println!(
-        "{entries} entries of {value_bytes} B, filled in {filled:.1?}; a write {mean:.0?}, the slowest {slowest:.1?}"
+        "{entries} entries of {value_bytes} B, filled in {filled:.1?}; write mean {mean:.0?}, \
+         max {slowest:.1?}"
     );
     let (frozen, froze) = timed(|| table.clone());
     let (mean, slowest) = write(&mut table);
-    println!("Table frozen in {froze:.1?}; then a write {mean:.0?}, the slowest {slowest:.1?}");
+    println!("Table frozen in {froze:.1?}; write mean {mean:.0?}, max {slowest:.1?}");
 
     let map: HashMap<u64, bytes::Bytes> = frozen
         .iter()

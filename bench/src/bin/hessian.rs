@@ -1,5 +1,6 @@
-//! Nanoseconds and allocations of one encode and decode of the sample order, in the draft dialect, one thread. The
-//! same measurement as `com.diwan.bench.Main hessianbench` makes for Java. One of them alone: `hessian "decode typed"`.
+//! Measures the time and the allocations to encode and decode the sample order in the draft
+//! dialect, on one thread. `com.diwan.bench.Main hessianbench` is the Java equivalent. Pass a name
+//! to run one case: `hessian "decode typed"`.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};

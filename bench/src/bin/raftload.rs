@@ -1,5 +1,6 @@
-//! A native client of the replicated key-value store, ours or JRaft's: keeps so many requests in flight to the leader on one
-//! connection and prints one JSON line per case, in the shape of the Java client's.
+//! Load generator for the replicated key-value store, on Diwan or on JRaft. It keeps a fixed number
+//! of requests in flight on one connection to the leader, and prints one JSON line per case in the
+//! Java client's format.
 //!
 //! ```text
 //! raftload --peers A,B,C [--group kv] [--groups 1] --value-bytes 16 --in-flight 1024,64,1 --warmup 3 --seconds 10 [--reads] [--pids P,Q,R]
@@ -16,27 +17,28 @@ use diwan_load::process;
 
 #[derive(Parser)]
 struct Arguments {
-    /// The members, ip:port each.
+    /// Addresses of the members, each as `ip:port`.
     #[arg(long, value_delimiter = ',')]
     peers: Vec<String>,
     #[arg(long, default_value = "kv")]
     group: String,
-    /// Over how many groups the members spread the keys: one connection to each node that leads some, all at once.
+    /// Number of Raft groups that the keys are sharded over. The client connects to every node that
+    /// leads a group.
     #[arg(long, default_value_t = 1)]
     groups: usize,
     #[arg(long, default_value_t = 16)]
     value_bytes: usize,
-    /// Requests in flight, one case each.
+    /// Numbers of requests in flight. Each number is measured separately.
     #[arg(long, value_delimiter = ',', default_value = "1024,64,1")]
     in_flight: Vec<usize>,
     #[arg(long, default_value_t = 3.0)]
     warmup: f64,
     #[arg(long, default_value_t = 10.0)]
     seconds: f64,
-    /// Linearizable gets instead of puts.
+    /// Send linearizable gets instead of puts.
     #[arg(long)]
     reads: bool,
-    /// Processes of the members, whose CPU time and memory are told.
+    /// Process IDs of the members, for reporting CPU time and memory usage.
     #[arg(long, value_delimiter = ',')]
     pids: Vec<u32>,
 }
@@ -89,7 +91,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// CPU time of all members together.
+/// Returns the total CPU time of the members, in microseconds.
 fn cpu_us(pids: &[u32]) -> Result<u64, String> {
     pids.iter().map(|pid| process::cpu_us(*pid)).sum()
 }
@@ -104,7 +106,7 @@ fn lanes(arguments: &Arguments) -> Result<Vec<Lane>, Box<dyn std::error::Error>>
     let groups = arguments.groups;
     let mut keys = vec![Vec::new(); groups];
     for key in (0..KEYS).map(|key| format!("key-{key:012}")) {
-        // As the members spread them: FNV-1a.
+        // The members shard keys by their FNV-1a hash.
         let hash = key.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
         });
@@ -126,7 +128,8 @@ fn lanes(arguments: &Arguments) -> Result<Vec<Lane>, Box<dyn std::error::Error>>
     Ok(led.into_iter().map(lane).collect::<io::Result<_>>()?)
 }
 
-/// Keeps `in_flight` requests on their way on all lanes together; returns how long each took, in microseconds.
+/// Keeps a total of `in_flight` requests in flight across all lanes. Returns the latency of each
+/// request, in microseconds.
 fn run(
     lanes: &mut [Lane],
     arguments: &Arguments,
@@ -145,7 +148,7 @@ fn run(
         for thread in threads {
             let result = thread
                 .join()
-                .map_err(|_| io::Error::other("a lane panicked"))?;
+                .map_err(|_| io::Error::other("a load thread panicked"))?;
             latencies.extend(result?);
         }
         Ok(latencies)
@@ -182,7 +185,7 @@ fn find_leader(arguments: &Arguments, group: &str) -> Result<String, Box<dyn std
         }
         std::thread::sleep(Duration::from_millis(100));
     }
-    Err("no leader".into())
+    Err("timed out waiting for a leader".into())
 }
 
 #[derive(Clone, Copy)]
@@ -229,7 +232,8 @@ impl Client {
         Ok(())
     }
 
-    /// Reads once and hands over every whole answer.
+    /// Reads from the socket once and passes each complete response to `answer`. Returns the IDs of
+    /// these responses.
     fn receive(
         &mut self,
         mut answer: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
@@ -256,7 +260,7 @@ impl Client {
         Ok(ids)
     }
 
-    /// Keeps `in_flight` requests on their way; returns how long each took, in microseconds.
+    /// Keeps `in_flight` requests in flight. Returns the latency of each request, in microseconds.
     fn run(
         &mut self,
         keys: &[String],

@@ -1,4 +1,4 @@
-//! How long clients of a registry are without it when their node is killed: native clients of three nodes, one of which dies.
+//! Measures the failover time of native registry clients when one of three nodes is killed.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,27 +13,27 @@ use diwan::rpc::registry::{Announcement, RegistryClient, RegistryEvent, Registry
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Kills the node with SIGKILL and prints, as JSON, how its clients fared.
+/// Kills a node with SIGKILL and prints the recovery times of its clients as JSON.
 #[derive(Parser)]
 struct Arguments {
-    /// Where nodes are asked for servers, each `host:9603`
+    /// Endpoints that serve the server list, each as `host:9603`
     #[arg(long, value_delimiter = ',')]
     endpoints: Vec<String>,
-    /// Where the node that is killed takes clients
+    /// Session address of the node to kill
     #[arg(long)]
     victim: SocketAddr,
-    /// Its process
+    /// Process ID of the node to kill
     #[arg(long)]
     pid: u32,
-    /// Clients that subscribe
+    /// Number of subscribers
     #[arg(long, default_value_t = 60)]
     clients: usize,
-    /// Clients that publish
+    /// Number of publishers
     #[arg(long, default_value_t = 12)]
     instances: usize,
 }
 
-/// What is published.
+/// The service that the publishers register.
 #[diwan::service(interface = "com.diwan.bench.Killed", version = "1.0")]
 trait Killed {
     async fn ping(&self);
@@ -48,10 +48,10 @@ impl Killed for Alive {
 const SERVICE: &str = "com.diwan.bench.Killed:1.0";
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What is known of a client.
+/// The latest connection and registration of a client.
 #[derive(Default)]
 struct Story {
-    /// Where it is connected, and since when.
+    /// Address of the client's node, and the time of connecting.
     connected: Option<(SocketAddr, Instant)>,
     registered: Option<Instant>,
 }
@@ -87,7 +87,8 @@ fn publish(registry: &RegistryClient) -> Result<Server, String> {
 
 type List = watch::Receiver<Arc<[Provider]>>;
 
-/// When a list has so many instances, and how few it had until then.
+/// Waits until the list has `count` instances. Returns that time and the smallest number of
+/// instances seen until then.
 async fn lists(list: &mut List, count: usize) -> Result<(Instant, usize), String> {
     let mut fewest = usize::MAX;
     let wait = list.wait_for(|providers| {
@@ -95,7 +96,8 @@ async fn lists(list: &mut List, count: usize) -> Result<(Instant, usize), String
         providers.len() == count
     });
     let told = timeout(WAIT_TIMEOUT, wait).await;
-    let told = told.map_err(|_| format!("no list of {count} within {WAIT_TIMEOUT:?}"))?;
+    let told = told
+        .map_err(|_| format!("the list did not reach {count} instances within {WAIT_TIMEOUT:?}"))?;
     drop(told.map_err(|error| error.to_string())?);
     Ok((Instant::now(), fewest))
 }
@@ -130,11 +132,12 @@ async fn run(arguments: &Arguments) -> Result<String, String> {
         .args(["-9", &arguments.pid.to_string()])
         .status();
     if !status.is_ok_and(|status| status.success()) {
-        return Err(format!("process {} is not to be killed", arguments.pid));
+        return Err(format!("cannot kill process {}", arguments.pid));
     }
-    // Something new, at a node that lives: whoever is told of it is served again.
+    // Publish a new instance on a surviving node. A subscriber has recovered when it receives that
+    // instance.
     let survivor = (0..arguments.instances).find(|number| !at_victim.contains(number));
-    let survivor = survivor.ok_or("all publishers were at the node that is killed")?;
+    let survivor = survivor.ok_or("all publishers were connected to the killed node")?;
     let _news = publish(&publishing[survivor])?;
     let mut served = Vec::new();
     let mut fewest = usize::MAX;
@@ -145,7 +148,7 @@ async fn run(arguments: &Arguments) -> Result<String, String> {
             served.push(at.duration_since(killed));
         }
     }
-    // As long as the grace of the instances that were at the node, and more.
+    // Wait until the grace period of the killed node's instances has expired.
     tokio::time::sleep(Duration::from_secs(3)).await;
     fewest = seen
         .iter()
@@ -160,7 +163,7 @@ async fn run(arguments: &Arguments) -> Result<String, String> {
             registered: Some(again),
         }) = stories.get(number)
         else {
-            return Err(format!("client {number} did not come back"));
+            return Err(format!("client {number} did not reconnect"));
         };
         connected.push(back.duration_since(killed));
         registered.push(again.duration_since(*back));

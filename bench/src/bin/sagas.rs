@@ -1,9 +1,10 @@
-//! Durable three-step sagas a second in one process: a node with a log of its own, real fsync, 1,024 sagas at a time. Participants are in the
-//! process and answer at once with their input.
+//! Measures the throughput of durable three-step sagas in one process, with a local log, real fsync
+//! and 1,024 concurrent sagas. The participants run in the same process and immediately return
+//! their input.
 //!
-//! `sagas --data DIR [--in-flight 1024] [--seconds 5] [--rounds 3]` prints one JSON line a round. It asserts, for one saga in a thousand,
-//! that the disk was synced between its start and its first call, and between each call and the next: nothing is called before the intent
-//! and everything earlier is on disk.
+//! `sagas --data DIR [--in-flight 1024] [--seconds 5] [--rounds 3]` prints one JSON line per round.
+//! For one saga in a thousand, it asserts that the disk was synced before each call. This checks
+//! that a participant is called only after the intent to call it is durable.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,38 +21,38 @@ use serde_json::{Map, Value, json};
 
 const GROUP: &str = "saga";
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// One saga in so many is watched.
+/// One saga in this many is checked for syncs.
 const WATCHED: u64 = 1_000;
 
 #[derive(Parser)]
 struct Arguments {
-    /// Where the log is; it is made
+    /// Directory of the log. It is created if it is missing
     #[arg(long)]
     data: PathBuf,
-    /// Sagas at a time
+    /// Number of concurrent sagas
     #[arg(long, default_value_t = 1_024)]
     in_flight: u64,
-    /// Of a round
+    /// Duration of a round, in seconds
     #[arg(long, default_value_t = 5)]
     seconds: u64,
-    /// How many
+    /// Number of rounds
     #[arg(long, default_value_t = 3)]
     rounds: u32,
-    /// As others know the node; nobody connects to it
+    /// Peer ID of the node. No other node connects to it
     #[arg(long, default_value = "127.0.0.1:18799")]
     node: PeerId,
 }
 
-/// How often the disk was synced.
+/// Returns the number of disk syncs so far.
 async fn syncs(node: &NodeHandle) -> u64 {
     let metrics = node.ask(|node| node.metrics()).await;
     metrics.map_or(0, |metrics| metrics.disk.sync_seconds.count)
 }
 
-/// Answers with what it is given.
+/// Participants that return their input.
 struct Participants {
     node: NodeHandle,
-    /// Of each watched saga in flight: how often the disk was synced when it began, or was called last.
+    /// For each checked saga in flight, the sync count at its start or at its latest call.
     watched: Vec<AtomicU64>,
     asserted: AtomicU64,
 }
@@ -152,7 +153,7 @@ fn cpu_seconds() -> f64 {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let arguments = Arguments::parse();
     let config = Config {
-        // They can be asked for a moment longer, as at a node.
+        // Finished sagas can be queried for a short time, as on a real node.
         retention_ms: 200,
         ..Config::default()
     };

@@ -1,4 +1,5 @@
-//! What spans cost the program that makes them, and the node that reads them. Beside OpenTelemetry's SDK: `bench/spans`.
+//! Measures the cost of spans for the application that records them and for the node that decodes
+//! them. `bench/spans` has the comparison with OpenTelemetry's SDK.
 
 use std::hint::black_box;
 use std::net::TcpListener;
@@ -14,16 +15,16 @@ use prost::Message as _;
 
 const ROUNDS: usize = 9;
 const ROUND: Duration = Duration::from_millis(300);
-/// Spans of a request.
+/// Spans per request.
 const SPANS: usize = 1_000;
-/// Spans after which whoever reads the ring is left some time.
+/// Number of spans between pauses, in which the exporter drains the ring buffer.
 const BATCH: u32 = 256;
-/// Calls in a digest log.
+/// Number of calls written to a digest log.
 const CALLS: u32 = 200_000;
 
 static BOOK: Operation = Operation::new("book");
 
-/// With 4 attributes, and both readings of the clock.
+/// Records a span with 4 attributes, including both clock reads.
 fn span() {
     let work = || {
         for key in ["a", "b", "c", "d"] {
@@ -33,7 +34,8 @@ fn span() {
     BOOK.run_blocking(work, |()| false);
 }
 
-/// To a node that hangs up: spans wait, and are counted when there are too many.
+/// Connects the tracer to a server that closes every connection. Spans are queued until the queue
+/// overflows, and then counted as dropped.
 fn connect(tracer: &Tracer, options: impl FnOnce(Options) -> Options) -> std::io::Result<()> {
     let node = TcpListener::bind("127.0.0.1:0")?;
     let options = options(Options::new(node.local_addr()?.to_string(), "bench"));
@@ -46,7 +48,7 @@ fn connect(tracer: &Tracer, options: impl FnOnce(Options) -> Options) -> std::io
 
 fn main() -> std::io::Result<()> {
     connect(Tracer::global(), |options| options)?;
-    report("span with 4 attributes into the ring", || {
+    report("record a span with 4 attributes", || {
         let (mut spent, mut done) = (Duration::ZERO, 0);
         while spent < ROUND / 10 {
             sleep(Duration::from_millis(2));
@@ -80,7 +82,7 @@ fn main() -> std::io::Result<()> {
     };
     let bytes = bytes::Bytes::from(request.encode_to_vec());
     println!("a span has {} bytes", bytes.len() / SPANS);
-    report("span of OTLP decoded", || {
+    report("decode an OTLP span", || {
         let (began, mut done) = (Instant::now(), 0);
         while began.elapsed() < ROUND {
             black_box(diwan_otlp::read_protobuf(bytes.clone()).is_ok());
@@ -91,15 +93,15 @@ fn main() -> std::io::Result<()> {
     Ok(())
 }
 
-/// The median of several rounds.
+/// Prints the median of several rounds.
 fn report(what: &str, mut round: impl FnMut() -> f64) {
     let mut rounds: Vec<f64> = (0..ROUNDS).map(|_| round()).collect();
     rounds.sort_by(f64::total_cmp);
     println!("{what}: {:.0} ns", rounds[ROUNDS / 2]);
 }
 
-/// Processor time of a call, with a digest log and without, in turns. What it takes to learn the parts of its time is not in there: some readings of
-/// the clock.
+/// Measures the CPU time that a digest log adds to a call, in alternating rounds with and without
+/// the log. The clock reads that time the phases of a call are not included.
 fn digest_log() -> std::io::Result<()> {
     let directory = std::env::temp_dir().join(format!("diwan-spans-{}", std::process::id()));
     let took = |us| Some(Duration::from_micros(us));
@@ -151,13 +153,13 @@ fn digest_log() -> std::io::Result<()> {
     }
     rounds.sort_by(f64::total_cmp);
     println!(
-        "digest log: {:.0} ns a call ({:.0} to {:.0})",
+        "digest log: {:.0} ns per call ({:.0} to {:.0})",
         rounds[2], rounds[0], rounds[4]
     );
     std::fs::remove_dir_all(directory)
 }
 
-/// Of all threads of this process.
+/// Returns the CPU time of all threads of this process, in nanoseconds.
 fn cpu_ns() -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
@@ -175,7 +177,7 @@ mod tests {
     #[test]
     fn a_span_allocates_nothing() {
         connect(Tracer::global(), |options| options).unwrap();
-        // The thread's rings, and its first spans.
+        // The first spans allocate the thread's ring buffers.
         (0..10).for_each(|_| span());
         count_allocations(true);
         let before = allocations_here();

@@ -1,5 +1,5 @@
-//! Empty global transactions in Seata's frames, begin and commit, many in flight on one thread: what a coordinator costs, beside
-//! which the load costs next to nothing.
+//! Load generator for a Seata coordinator. One thread begins and commits many empty global
+//! transactions concurrently. It uses far less CPU time than the coordinator.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -15,31 +15,31 @@ use diwan_seata::{GlobalStatus, Identify, Message, Xid, binary};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
-/// Keeps so many transactions in flight and prints a line of JSON for each number.
+/// Keeps a fixed number of transactions in flight, and prints one JSON line per round.
 #[derive(Parser)]
 struct Arguments {
-    /// The coordinator
+    /// Address of the coordinator
     #[arg(long, default_value = "127.0.0.1:8091")]
     tc: SocketAddr,
-    /// Transactions at a time, one round for each
+    /// Numbers of concurrent transactions, one round for each
     #[arg(long, value_delimiter = ',', default_value = "1,64,1024")]
     in_flight: Vec<usize>,
-    /// Over so many connections, at most one for each transaction
+    /// Number of connections, at most one per concurrent transaction
     #[arg(long, default_value_t = 8)]
     connections: usize,
-    /// So many begin each second at most, evenly; 0 for as many as go
+    /// Transactions started per second, evenly spaced. 0 means unlimited
     #[arg(long, default_value_t = 0)]
     rate: u64,
-    /// Of a round
+    /// Duration of a round, in seconds
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
-    /// Before the first round
+    /// Duration of the warm-up, in seconds
     #[arg(long, default_value_t = 2.0)]
     warmup: f64,
-    /// Only begin, and stay; how many
+    /// Begin this many transactions and leave them open
     #[arg(long)]
     open: Option<u64>,
-    /// The coordinator's process
+    /// Process ID of the coordinator
     #[arg(long)]
     pid: Option<u32>,
 }
@@ -49,7 +49,7 @@ struct Link {
     input: Vec<u8>,
     output: Vec<u8>,
     next_id: i32,
-    /// When what is asked for began.
+    /// Start time of the transaction of each outstanding request, by request ID.
     asked: HashMap<i32, Instant>,
 }
 
@@ -136,7 +136,8 @@ impl Load {
         })
     }
 
-    /// Waits for answers; each commit that is answered lets `again` begin another one.
+    /// Processes the responses of one poll. After each finished transaction, it begins a new one if
+    /// `again` returns true.
     fn turn(
         &mut self,
         timeout: Duration,
@@ -229,7 +230,7 @@ impl Load {
             }
         }
         let took = began.elapsed().as_secs_f64();
-        // The last ones are answered before the next round.
+        // Wait for the outstanding responses before the next round.
         while self.links.iter().any(|link| !link.asked.is_empty()) {
             self.turn(Duration::from_millis(10), true, || false)?;
         }

@@ -1,5 +1,7 @@
-//! What Seata's clients reach at most: answers each request at once, in Seata's frames, and does nothing else. A client's figures beside a
-//! coordinator's are the coordinator's only as far as they stay below those beside this.
+//! A no-op Seata coordinator that responds to each request immediately.
+//!
+//! It shows the maximum throughput of Seata's clients. A benchmark result that is close to this
+//! maximum measures the client and not the coordinator.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::SocketAddr;
@@ -12,7 +14,7 @@ use mio::{Events, Interest, Poll, Token};
 
 #[derive(Parser)]
 struct Arguments {
-    /// Where it listens
+    /// Address to listen on
     #[arg(long, default_value = "127.0.0.1:8091")]
     listen: SocketAddr,
 }
@@ -26,7 +28,7 @@ struct Link {
 }
 
 impl Link {
-    /// False once the other side is gone.
+    /// Responds to the available requests. Returns false if the client has disconnected.
     fn turn(&mut self, buffer: &mut [u8], next: &mut i64) -> io::Result<bool> {
         loop {
             match self.stream.read(buffer) {

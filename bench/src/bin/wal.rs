@@ -1,6 +1,8 @@
-//! The write-ahead log beside raw pwrite + fdatasync on files of the same layout: segments filled with zeros and synced
-//! ahead, written from front to back, used again from the front. Rounds alternate, so that a slow minute of the disk hits
-//! both; medians are printed, and the ratio of the two.
+//! Compares the write-ahead log with raw `pwrite` and `fdatasync` calls.
+//!
+//! Both use the same layout: segments that are zero-filled and synced in advance, written
+//! sequentially, and then reused. Rounds alternate, so that a slow period of the disk affects both.
+//! The output has the medians and their ratio.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -11,14 +13,15 @@ use clap::Parser;
 use diwan_wal::{Batch, Entry, GroupId, Options, OsDirectory, Wal};
 
 const SEGMENT_BYTES: u32 = 64 << 20;
-/// Headers of segments, batches and records are part of the log's batches, so that both write the same number of bytes.
+/// Size of the headers in a batch of the log. It is subtracted from the payload, so that both sides
+/// write the same number of bytes.
 const HEADER_BYTES: usize = 64 + 36;
 const BATCHES_BEGIN: u64 = 8192;
 
-/// Measures the write-ahead log against the bare disk.
+/// Compares the write-ahead log with raw disk writes.
 #[derive(Parser)]
 struct Arguments {
-    /// A directory on the disk to be measured; a folder is made in it and removed.
+    /// A directory on the disk to measure. A temporary subdirectory is created in it.
     #[arg(default_value = ".")]
     directory: PathBuf,
     /// Rounds of each case.
@@ -52,10 +55,7 @@ fn measure(arguments: &Arguments, folder: &Path) -> Outcome<()> {
     let began = Instant::now();
     let (mut wal, _) = Wal::open(OsDirectory::open(folder.join("wal"))?, options)?;
     while wal.maintain(1 << 20)?.more {}
-    println!(
-        "first opening, with three segments made: {:?}",
-        began.elapsed()
-    );
+    println!("first open, creating three segments: {:?}", began.elapsed());
     let mut log = Log { wal, next: 1 };
     let mut raw = Raw::new(folder)?;
     let cases = [
@@ -66,7 +66,7 @@ fn measure(arguments: &Arguments, folder: &Path) -> Outcome<()> {
         let mut of_log = Vec::new();
         let mut of_raw = Vec::new();
         for round in 0..arguments.rounds {
-            // Who begins alternates too.
+            // Alternate which side runs first.
             if round % 2 == 0 {
                 of_raw.push(raw.round(bytes, batches)?);
                 of_log.push(log.round(bytes, batches)?);
@@ -82,14 +82,14 @@ fn measure(arguments: &Arguments, folder: &Path) -> Outcome<()> {
     let began = Instant::now();
     let (_, recovery) = Wal::open(OsDirectory::open(folder.join("wal"))?, options)?;
     println!(
-        "opening again: {:?}, {} batches",
+        "reopen: {:?}, {} batches",
         began.elapsed(),
         recovery.batches
     );
     Ok(())
 }
 
-/// What a batch took.
+/// Time spent in each phase of writing a batch.
 struct Times {
     gather: Duration,
     write: Duration,
@@ -102,7 +102,8 @@ struct Log {
 }
 
 impl Log {
-    /// The time of each batch. One entry fills it; upkeep stands between batches, as with a driver, and is not in the time.
+    /// Writes batches of one entry each and returns their times. Maintenance runs between batches,
+    /// as in the real driver, and is not timed.
     fn round(&mut self, bytes: usize, batches: usize) -> Outcome<Vec<Times>> {
         let group = GroupId(1);
         let mut times = Vec::new();
@@ -195,14 +196,15 @@ fn median<T: PartialOrd + Copy>(mut values: Vec<T>) -> T {
 }
 
 fn print_case(name: &str, bytes: usize, raw: &[Vec<Times>], log: &[Vec<Times>]) {
-    // MB/s of a round, then the median of the rounds; gathering is left out, for a driver gathers during the last sync.
+    // Median throughput of the rounds, in MB/s. Building a batch is excluded, because the driver
+    // does that during the previous sync.
     let rate = |rounds: &[Vec<Times>]| {
         median(Vec::from_iter(rounds.iter().map(|times| {
             let all: Duration = times.iter().map(|times| times.write + times.sync).sum();
             (bytes * times.len()) as f64 / all.as_secs_f64() / 1e6
         })))
     };
-    // Milliseconds, the median of each round and then of the rounds.
+    // Median of the per-round medians, in milliseconds.
     let half = |rounds: &[Vec<Times>], part: fn(&Times) -> Duration| {
         let halves = rounds
             .iter()
@@ -210,10 +212,10 @@ fn print_case(name: &str, bytes: usize, raw: &[Vec<Times>], log: &[Vec<Times>]) 
         median(Vec::from_iter(halves)).as_secs_f64() * 1e3
     };
     let ratio = rate(log) / rate(raw);
-    println!("{name}: ratio of rates {ratio:.3}");
+    println!("{name}: throughput ratio {ratio:.3}");
     for (who, rounds) in [("raw", raw), ("log", log)] {
         println!(
-            "  {who}: {:.1} MB/s; p50 {:.3} ms: write {:.3}, sync {:.3}; gathering {:.3} beforehand",
+            "  {who}: {:.1} MB/s; p50 {:.3} ms: write {:.3}, sync {:.3}; building the batch {:.3}",
             rate(rounds),
             half(rounds, |times| times.write + times.sync),
             half(rounds, |times| times.write),

@@ -1,4 +1,4 @@
-//! `diwan backup` and `diwan restore`.
+//! Tests of `diwan backup` and `diwan restore`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,10 +13,11 @@ use crate::support::{diwan, said};
 use crate::tx::Client;
 use crate::whole_node::{Server, WAIT_TIMEOUT, free_host};
 
-/// What was acknowledged, by the path where it is found.
+/// The acknowledged values, by the admin API path that returns them.
 type Written = BTreeMap<String, String>;
 
-/// Writes something into each log, as fast as it goes, until it is told to stop. It gives how much was acknowledged in each round.
+/// Writes to every log in a loop until `stop` is set, and returns the written values.
+/// `acknowledged` counts the completed rounds.
 fn write(node: &Server, stop: &AtomicBool, acknowledged: &AtomicU32) -> Written {
     let mut written = Written::new();
     let mut tx = Client::connect(&format!("{}:8091", node.host));
@@ -58,7 +59,7 @@ fn write(node: &Server, stop: &AtomicBool, acknowledged: &AtomicU32) -> Written 
     written
 }
 
-/// Nobody answers at its participant: it goes on for ever.
+/// Defines a saga whose participant is unreachable, so that its instances never finish.
 pub(crate) fn load_machine(node: &Server) {
     let state = json!({
         "Type": "ServiceTask", "ServiceName": "bolt://127.0.0.1:1/com.x.Nobody:1.0", "ServiceMethod": "step",
@@ -70,7 +71,7 @@ pub(crate) fn load_machine(node: &Server) {
     node.until("POST /saga/v1/machines", &machine.to_string());
 }
 
-/// Whether a node has what was written there.
+/// Returns true if the node's response for `path` contains `value`.
 fn has(node: &Server, path: &str, value: &str) -> bool {
     match path.strip_prefix("message ") {
         Some(_) => unreachable!("messages are read together"),
@@ -115,7 +116,7 @@ fn a_backup_under_load_has_all_that_was_acknowledged_before() {
             assert!(!writer.is_finished() && began.elapsed() < WAIT_TIMEOUT);
             std::thread::sleep(Duration::from_millis(10));
         }
-        // A snapshot of some logs, so that there are both, states and entries.
+        // Snapshot some logs, so that the backup contains both snapshots and log entries.
         node.until("POST /raft/config/snapshot", "");
         node.until("POST /raft/mq/snapshot", "");
         let before = acknowledged.load(Relaxed);
@@ -133,7 +134,7 @@ fn a_backup_under_load_has_all_that_was_acknowledged_before() {
     );
     assert_eq!(verified.0, 0, "{verified:?}");
 
-    // Restored under the name of one that still runs, on another machine as it were.
+    // Restore to a new address while the original node is still running.
     let data = root.path().join("restored");
     let host = free_host();
     let name = format!("{host}:8701");
@@ -172,14 +173,15 @@ fn a_backup_under_load_has_all_that_was_acknowledged_before() {
         assert!(found, "{path} {value}");
     }
     assert_eq!(compared, before as usize * 6);
-    // No number is given again that the old cluster may have given: they are milliseconds since 2020, and 22 bits more.
+    // The restored cluster must not reuse an ID of the old cluster. The bits of an ID above the
+    // lowest 22 are milliseconds since 2020.
     let xid = Client::connect(&format!("{host}:8091")).begin("later");
     let id: u64 = xid.rsplit(':').next().unwrap().parse().unwrap();
     assert!((id >> 22) + 1_577_836_800_000 >= restored_ms, "{xid}");
     let item = restored.until("GET /config/v1/items/public/DEFAULT_GROUP/item0", "");
     let item: Value = serde_json::from_str(&item).unwrap();
     assert!(item["revision"].as_u64() > Some(restored_ms), "{item}");
-    // It works on, and members of the old cluster have no part in it, nor it in theirs.
+    // The restored cluster accepts writes, and neither cluster can add a member of the other.
     restored.until("PUT /meta/later", "yes");
     for (one, other) in [(&restored, &node), (&node, &restored)] {
         let add = format!("POST /raft/system/add-peer?peer={}", other.name());
@@ -188,7 +190,8 @@ fn a_backup_under_load_has_all_that_was_acknowledged_before() {
         one.until("PUT /meta/later", "still");
     }
 
-    // What is damaged, cut or in the way changes nothing.
+    // A restore changes nothing if the backup is corrupt or truncated, or if the target already
+    // contains data.
     let whole = fs::read(&backup).unwrap();
     let half = root.path().join("half.diwan").display().to_string();
     fs::write(&half, &whole[..whole.len() / 2]).unwrap();

@@ -1,4 +1,4 @@
-//! `diwan call` as a person uses it, against a real server.
+//! Tests of `diwan call` against a real server.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::process::{Command, Output};

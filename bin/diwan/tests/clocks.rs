@@ -1,4 +1,4 @@
-//! Nodes whose wall clocks are wrong, jump, or have moved on while they were stopped.
+//! Tests of nodes whose wall clocks are wrong, jump, or advance while the node is stopped.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -201,7 +201,7 @@ fn a_single_node_ignores_a_jump_until_it_is_confirmed() {
     node.until_json("/mq/v1/topics", |topics| delivered(topics, "monthly") == 1);
     node.until_json("/job/v1/jobs/daily", |job| job["runs"] == 366);
     assert_date(&publish(&node), YEAR_S);
-    // The jump was an error after all.
+    // Undo the jump, as an operator would after finding that the clock was wrong.
     clock.shift(0);
     until_work_continues(&node);
     assert_date(&publish(&node), 0);

@@ -1,4 +1,4 @@
-//! `diwan cluster`: nodes come and go.
+//! Tests of `diwan cluster`: adding, removing and replacing nodes.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::support::{diwan, said};
 use crate::whole_node::{Server, WAIT_TIMEOUT, free_host};
 
-/// A configuration: any member takes it.
+/// Path of a configuration, which can be written through any member.
 pub(crate) const ITEM: &str = "/config/v1/items/public/DEFAULT_GROUP/limit";
 
 #[test]
@@ -35,7 +35,7 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
         assert!(!again.contains("done"), "{again}");
         other.until_ready();
     }
-    // Also when there has been nothing to do for a while.
+    // The status must also be correct after the groups have become quiescent.
     let began = Instant::now();
     while !first
         .until("GET /raft/system", "")
@@ -55,7 +55,7 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
     ];
     assert!(names.iter().all(|group| status.contains(group)), "{status}");
 
-    // One that is not alone keeps its name.
+    // A member of a multi-node cluster cannot be renamed.
     let lost = others[0].name();
     others[0].kill();
     let mut renamed = Server::start_at(&others[0].data, &free_host(), &["--rename"]);
@@ -114,7 +114,7 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
     let (code, _, why) = first.diwan(&["cluster", "add", "nobody"]);
     assert!(code == 2 && why.contains("invalid peer ID"), "{code} {why}");
 
-    // Without a majority it is still told who is missing.
+    // Without a majority, the status still reports which node is unreachable.
     others[1].kill();
     let (began, missing) = (
         Instant::now(),
@@ -149,7 +149,8 @@ fn a_second_node_of_one_name_does_not_start() {
     assert!(why.contains(&refusal), "{why}");
 }
 
-/// Three nodes that begin together, and how another one is started as one of them.
+/// Bootstraps a cluster of three nodes. Returns the nodes and a function that starts another node
+/// with these peers.
 pub(crate) fn three(root: &Path) -> ([Server; 3], impl Fn(&Path, &str) -> Server) {
     let hosts = [(); 3].map(|()| free_host());
     let peers = hosts.clone().map(|host| host + ":8701").join(",");
@@ -176,7 +177,8 @@ fn a_node_that_has_lost_its_disk_elects_nobody_who_lacks_a_write() {
     }
 }
 
-/// Waits until a node has asked five times whether it would be elected: one that is, or that follows, asks no more.
+/// Waits until a node has started five pre-votes. A leader or a follower of a leader would not
+/// start that many.
 fn until_it_stands_in_vain(node: &Server) {
     let stands = "diwan_raft_pre_votes_total{group=\"config\"} ";
     let times = |metrics: &str| metrics.split(stands).nth(1)?.lines().next()?.parse().ok();
@@ -198,7 +200,7 @@ fn nor_does_it_while_it_catches_up_and_it_is_not_ready_before() {
     let mut slow = diwan();
     slow.env("DIWAN__LIMITS__SNAPSHOT_BYTES_PER_SECOND", "100");
     slow.env("DIWAN__RAFT__SNAPSHOT_KEEP_ENTRIES", "0");
-    // Together they have it applied, so that the snapshot holds it.
+    // Start a majority so that the write is applied and is included in the snapshot.
     let mut keeper = Server::start_by(slow, &keeper.data, &keeper.host, &[]);
     let mut loser = start(&loser.data, &loser.host);
     keeper.until_ready();
@@ -264,7 +266,7 @@ fn two_empty_nodes_that_begin_with_all_wait_for_the_one_that_was_restored() {
     }
 }
 
-/// As a pod does.
+/// A restarted Kubernetes pod also keeps its name and changes its IP address.
 #[test]
 #[ignore = "needs user namespaces"]
 fn a_member_comes_back_at_another_address() {
@@ -328,7 +330,8 @@ fn the_last_node_makes_no_backup_and_goes_on_as_the_manual_says() {
     );
 }
 
-/// Two nodes are added to one, all without configurations. Then one after the other starts with them, as after an upgrade to a release with another role.
+/// Grows a cluster to three nodes without the configuration role, and then restarts each node with
+/// that role. This simulates an upgrade to a release with a new role.
 fn grown_without_configurations(root: &Path, first: Server, second: &[&str]) -> [Server; 3] {
     let join = || Server::start(root, &free_host(), &["--no-config", "--join"]);
     let mut nodes = [first, join(), join()];
@@ -368,7 +371,7 @@ fn a_log_that_one_node_has_from_before_is_not_begun_again_by_the_others() {
     first.stop();
     let first = Server::start_at(&first.data, &first.host, &["--no-config"]);
     let nodes = grown_without_configurations(root.path(), first, &[]);
-    // It waits for a leader for longer than the two would need to elect one.
+    // The command waits for a leader for longer than the two nodes would need to elect one.
     let status = nodes[1].done(&["cluster", "status"]);
     assert!(status.contains("config: no leader is known"), "{status}");
     for other in &nodes[1..] {

@@ -1,4 +1,4 @@
-//! Configurations as operators, scripts and clients see them: real nodes, their HTTP, and the command line.
+//! Tests of the configuration service on real nodes, through HTTP and the command line.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::fs;
@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::support::{Node, diwan, free_address, http, said};
 
-/// A node whose ports for configurations are its own.
+/// A node with its own Nacos and Apollo ports.
 struct Server {
     node: Node,
     nacos: String,
@@ -23,7 +23,7 @@ impl Server {
         Self::start_with(root, id, peers, "")
     }
 
-    /// `more` keys of the table.
+    /// Starts a node with the additional `[config]` settings in `more`.
     fn start_with(root: &Path, id: &str, peers: &str, more: &str) -> Self {
         let (nacos, apollo) = (free_nacos(), free_address());
         let config = root.join(format!("{id}.toml"));
@@ -56,7 +56,7 @@ impl Server {
         self.nacos(request, headers, "").1
     }
 
-    /// What Apollo's clients read of the same value.
+    /// Reads the same configuration as an Apollo client does.
     fn map(&self) -> Value {
         let request = "GET /configs/public/DEFAULT_GROUP/limits";
         let headers = format!("Host: {}\r\n", self.apollo);
@@ -64,7 +64,7 @@ impl Server {
         serde_json::from_str(&body).unwrap()
     }
 
-    /// How often clients were refused for a reason.
+    /// Returns the number of requests rejected for the reason `why`.
     fn refused(&self, why: &str) -> u64 {
         let line = format!("diwan_config_refused_total{{why=\"{why}\"}} ");
         let metrics = self.node.http("GET /metrics", "").1;
@@ -90,7 +90,7 @@ impl Server {
     }
 }
 
-/// One whose port for gRPC, a thousand higher, is free as well.
+/// Returns a free address whose gRPC port, 1000 higher, is also free.
 pub fn free_nacos() -> String {
     loop {
         let addr = free_address();
@@ -117,7 +117,7 @@ fn some_clients_get_a_new_value_and_give_it_back() {
     put("limit=100", &["--description", "per transfer"]);
     assert_eq!(server.read(""), "limit=100");
 
-    // Somebody who waits for a change is told at once; a canary has the new value, nobody else.
+    // A long-polling client is notified immediately. Only the canary client gets the new value.
     std::thread::scope(|scope| {
         let old = server
             .node
@@ -179,7 +179,7 @@ fn some_clients_get_a_new_value_and_give_it_back() {
         server.done(&["get", "copy/DEFAULT_GROUP/limits.properties"]),
         "limit=100"
     );
-    // The name of another namespace ends with the exported one's.
+    // The export must not include `precopy`, whose name ends with `copy`.
     server.done(&["import", zip, "--namespace", "precopy"]);
     server.done(&["export", zip, "--namespace", "copy"]);
     let imported = server.done(&["import", zip, "--namespace", "third"]);
@@ -232,10 +232,10 @@ fn a_value_outlives_the_node_that_leads_and_apollo_reads_it_too() {
             publish(server, "limits.properties", &value),
             (200, "true".into())
         );
-        // Who is told of a change reads no older value where it was told.
+        // After a node has acknowledged a change, it never returns an older value.
         assert_eq!(server.read(""), format!("limit={number}"));
     }
-    // A client of one node is seen from another.
+    // A listener on one node is visible from another node.
     std::thread::scope(|scope| {
         let wait = "Long-Pulling-Timeout: 30000\r\n";
         let listening = "Listening-Configs=watched%02DEFAULT_GROUP%02%01";
@@ -258,7 +258,7 @@ fn a_value_outlives_the_node_that_leads_and_apollo_reads_it_too() {
     });
     servers.remove(leads.unwrap());
     for server in &servers {
-        // Who was not told of the change may learn of it from the next leader.
+        // A follower that missed the commit of the change applies it once there is a new leader.
         let began = Instant::now();
         while server.read("") != "limit=2" {
             assert!(began.elapsed() < Duration::from_secs(20));
@@ -320,7 +320,7 @@ fn who_has_not_logged_in_reads_and_changes_nothing() {
     let file = root.path().join("limits.properties");
     fs::write(&file, "limit=1\n").unwrap();
     servers[0].done(&["put", "limits.properties", &file.to_string_lossy()]);
-    // The other node knows the token, too.
+    // The other node also accepts the token.
     let read = "GET /nacos/v1/cs/configs?dataId=limits.properties&group=DEFAULT_GROUP";
     let bearer = format!("Authorization: Bearer {token}\r\n");
     let answers = || {

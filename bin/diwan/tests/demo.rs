@@ -1,4 +1,4 @@
-//! The output of `diwan demo`.
+//! Tests of the output of `diwan demo`.
 
 use std::process::Command;
 

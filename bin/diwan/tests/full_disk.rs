@@ -1,4 +1,5 @@
-//! A node whose disk is full: changes are refused, reads go on, it can be started again, and all heals by itself.
+//! Tests of a node with a full disk. It rejects writes, serves reads, can restart, and recovers
+//! automatically once there is free space.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -8,13 +9,13 @@ use std::process::{Child, Command, Stdio};
 use crate::support::{diwan, said};
 use crate::whole_node::{Server, free_host};
 
-/// More than a node without clients takes, by some segments of its log.
+/// Size of the test disk. It exceeds the usage of an idle node by a few log segments.
 const DISK: &str = "size=400m";
-/// Of 64 KB each: more than the disk.
+/// Maximum number of 64 KB writes. Their total exceeds the size of the disk.
 const CHANGES_MAX: usize = 10_000;
 const KEYS: usize = 100;
 
-/// A small disk that only its own namespace sees. It is gone when this is dropped.
+/// A small tmpfs in its own mount namespace. It is unmounted on drop.
 struct Disk {
     keeper: Child,
     folder: PathBuf,
@@ -41,7 +42,7 @@ impl Disk {
         disk
     }
 
-    /// A file on it, as this process sees it.
+    /// Returns the path through which this process can access a file on the disk.
     fn file(&self, name: &str) -> PathBuf {
         let inside = self.folder.strip_prefix("/").unwrap().join(name);
         PathBuf::from(format!("/proc/{}/root", self.keeper.id())).join(inside)
@@ -54,7 +55,7 @@ impl Disk {
         }
     }
 
-    /// The program, where it sees this disk.
+    /// Returns a command that runs `diwan` in the disk's mount namespace.
     fn diwan(&self) -> Command {
         let target = self.keeper.id().to_string();
         let mut command = Command::new("nsenter");
@@ -91,7 +92,7 @@ fn a_full_disk_refuses_changes_until_there_is_room() {
         let response = node.ask(&format!("PUT /meta/{key}"), &value(number));
         match response.expect("every write gets a response") {
             (200, _) => written[key] = value(number),
-            // The write that fills the disk. It may be applied later.
+            // This is the write that filled the disk. It may be applied later.
             (500, why) if why.contains("may or may not have been applied") => written[key].clear(),
             rejected => return Some(rejected),
         }

@@ -1,4 +1,5 @@
-//! Programs get their rules from a node and tell it what they do; Sentinel's commands change shared limits.
+//! Tests of flow control: applications get rules from a node and report statistics to it, and
+//! Sentinel's commands change cluster limits.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -13,10 +14,10 @@ use crate::support::{Node, diwan, free_address, http, said};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A node that only shares limits.
+/// A node that runs only the token server.
 struct TokenServer {
     node: Node,
-    /// Where it gives out tokens, and where it takes commands.
+    /// Address of the token port. The next field is the address of the command port.
     tokens: String,
     commands: String,
 }
@@ -44,7 +45,7 @@ impl TokenServer {
             tokens,
             commands,
         };
-        // The role begins a moment after the node.
+        // The role starts shortly after the node.
         until("it shares no limits", || {
             server.ask(&["quota", "status"]).0 == 0
                 && server.command("version") == Some((200, "1.8.9".into()))
@@ -52,7 +53,7 @@ impl TokenServer {
         server
     }
 
-    /// `diwan` with these arguments: exit code, output and errors.
+    /// Runs `diwan` and returns its exit code, standard output and standard error.
     fn ask(&self, arguments: &[&str]) -> (i32, String, String) {
         let asked = diwan()
             .args(arguments)
@@ -61,7 +62,7 @@ impl TokenServer {
         said(asked.unwrap())
     }
 
-    /// As Sentinel's dashboard says it.
+    /// Sends a command as Sentinel's dashboard does.
     fn command(&self, command: &str) -> Option<(u16, String)> {
         let host = format!("Host: {}\r\n", self.commands);
         http(&self.commands, &format!("GET /{command}"), &host, "")
@@ -127,7 +128,7 @@ fn rules_are_listed_checked_and_remembered() {
     assert!(code == 1 && said.is_empty() && why.contains(file), "{why}");
 }
 
-/// What Sentinel 1.8.9 answers as a token server without resources of its own.
+/// The expected responses are those of a Sentinel 1.8.9 token server without resources of its own.
 #[test]
 fn a_flow_config_without_a_namespace_applies_to_later_namespaces() {
     let root = tempfile::tempdir().unwrap();
@@ -188,7 +189,7 @@ fn general_commands_are_answered_as_the_original_does() {
         assert_eq!(code, 200, "{command}: {text}");
         serde_json::from_str(&text).unwrap()
     };
-    // One kind of rule does not take the place of another.
+    // Setting one kind of rule does not replace the rules of another kind.
     assert_eq!(json("getRules?type=flow")[0]["warmUpPeriodSec"], 10);
     assert_eq!(json("getParamFlowRules")[0]["durationInSec"], 1);
     assert_eq!(json("jsonTree")[0]["resource"], "machine-root");
@@ -213,7 +214,7 @@ fn general_commands_are_answered_as_the_original_does() {
     }
 }
 
-/// Frames as `interop/sentinel` has them (`Raw.java`).
+/// Uses the same frames as `Raw.java` in `interop/sentinel`.
 #[test]
 fn frames_come_in_halves_or_ten_thousand_at_once() {
     let root = tempfile::tempdir().unwrap();
@@ -234,7 +235,7 @@ fn frames_come_in_halves_or_ten_thousand_at_once() {
         stream.read_exact(&mut frame).unwrap();
         diwan_sentinel::read_reply(&frame[2..]).unwrap()
     };
-    // One goes away in the middle of a frame, another one only takes its time.
+    // One client disconnects in the middle of a frame, and another pauses in the middle of a frame.
     connect().write_all(&flow(1)[..9]).unwrap();
     let mut slow = connect();
     slow.write_all(&flow(2)[..9]).unwrap();
@@ -253,7 +254,7 @@ fn frames_come_in_halves_or_ten_thousand_at_once() {
     writer.join().unwrap();
     slow.write_all(&flow(2)[9..]).unwrap();
     assert_eq!(answer(&mut slow).id, 2);
-    // A length that cannot be ends its connection, and is counted.
+    // A frame with an invalid length closes its connection and is counted.
     slow.write_all(&[0xff; 8]).unwrap();
     assert_eq!(slow.read(&mut [0; 8]).unwrap_or(0), 0);
     let counted = "diwan_quota_garbled_total 1";
@@ -262,13 +263,14 @@ fn frames_come_in_halves_or_ten_thousand_at_once() {
         .until("GET /metrics", |(_, text)| text.contains(counted));
 }
 
-/// Whoever names another machine's address would have the node call there.
+/// Otherwise an application could report the address of another host and make the node connect to
+/// it.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_program_is_asked_only_where_it_called_from() {
     let root = tempfile::tempdir().unwrap();
     let server = TokenServer::start(root.path());
-    // "Another machine" is a listener at a second address of loopback, at the same port.
+    // A listener on a second loopback address with the same port simulates the other host.
     let (own, other) = loop {
         let own = TcpListener::bind("127.0.0.1:0").unwrap();
         if let Ok(other) = TcpListener::bind(("127.0.0.2", own.local_addr().unwrap().port())) {
@@ -339,7 +341,7 @@ fn a_node_gives_programs_their_rules_and_shows_what_they_do() {
     let (_, top, _) = ask(&["guard", "top", "--once"]);
     let has = |text: &str| top.contains(text);
     assert!(["shop", "pay", "waiting"].into_iter().all(has), "{top}");
-    // What was refused is recorded, and would pass under a higher limit.
+    // Rejected calls are recorded. A replay shows that they would pass with a higher limit.
     let admin = node.admin.clone();
     let recording = std::thread::spawn(move || {
         let record = [
@@ -390,7 +392,7 @@ fn a_node_gives_programs_their_rules_and_shows_what_they_do() {
         let response = server.command(&format!("cluster/server/{command}"));
         assert_eq!(response.unwrap().0, status, "{command}");
     }
-    // By its own part of that limit the program lets nobody pass: what passes has a token.
+    // The application's local share of the limit is zero, so every call that passes has a token.
     let shared = r#"{"flow": [{"resource": "r", "count": 0, "clusterMode": true, "clusterConfig": {"flowId": 7}}]}"#;
     fs::write(rules, shared).unwrap();
     assert_eq!(ask(&["guard", "rules", "put", "shop", rules]).0, 0);
@@ -413,7 +415,7 @@ fn a_node_gives_programs_their_rules_and_shows_what_they_do() {
         passed += u32::from(call() == Decision::Pass);
         std::thread::sleep(Duration::from_millis(1));
     }
-    // Five in any 850 ms, and a token holds for 20.
+    // The limit allows five calls in any 850 ms, and a token is valid for 20 ms.
     assert!(began.elapsed() >= Duration::from_millis(800));
     let (_, status, _) = ask(&["quota", "status"]);
     let row = status.lines().find(|row| row.starts_with("shop"));

@@ -1,4 +1,4 @@
-//! Scheduled jobs on real nodes, with a small executor that speaks XXL-JOB's protocol.
+//! Tests of scheduled jobs on real nodes, with a small executor that implements XXL-JOB's protocol.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ use crate::support::{Node, diwan, free_address, http, said};
 const TOKEN: &str = "secret";
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A node whose port for executors is its own.
+/// A node with its own port for executors.
 struct Server {
     node: Node,
     admin: String,
@@ -29,7 +29,7 @@ impl Server {
         Self::start_with(root, id, peers, "")
     }
 
-    /// The same with more keys of the table `job`.
+    /// Starts a node with the additional `[job]` settings in `keys`.
     fn start_with(root: &Path, id: &str, peers: &str, keys: &str) -> Self {
         let admin = free_address();
         let config = root.join(format!("{id}.toml"));
@@ -72,7 +72,7 @@ impl Server {
         answer["runs"].as_array().unwrap().clone()
     }
 
-    /// Waits until the runs of a job are as wanted.
+    /// Waits until the runs of a job satisfy `wanted`.
     fn until(&self, job: &str, wanted: impl Fn(&[Value]) -> bool) -> Vec<Value> {
         let began = Instant::now();
         loop {
@@ -86,7 +86,7 @@ impl Server {
     }
 }
 
-/// What an executor says to an admin; the code of the answer.
+/// Sends an executor's request to the node, and returns the `code` field of the response.
 fn tell(admin: &str, what: &str, token: &str, body: &Value) -> Option<i64> {
     let headers = format!("Host: {admin}\r\nXXL-JOB-ACCESS-TOKEN: {token}\r\n");
     let request = format!("POST /xxl-job-admin/api/{what}");
@@ -95,7 +95,7 @@ fn tell(admin: &str, what: &str, token: &str, body: &Value) -> Option<i64> {
     answer["code"].as_i64().filter(|_| status == 200)
 }
 
-/// Until the node takes it.
+/// Registers an executor, retrying until the node accepts it.
 fn register(admin: &str, app: &str, address: &str) {
     let one = json!({ "registryGroup": "EXECUTOR", "registryKey": app, "registryValue": address });
     let began = Instant::now();
@@ -105,7 +105,7 @@ fn register(admin: &str, app: &str, address: &str) {
     }
 }
 
-/// Reads a request: its head and its body.
+/// Reads an HTTP request and returns its head and its body.
 fn request(stream: &TcpStream) -> Option<(String, Value)> {
     let mut reader = BufReader::new(stream);
     let (mut head, mut length) = (String::new(), 0);
@@ -125,18 +125,21 @@ fn request(stream: &TcpStream) -> Option<(String, Value)> {
     Some((head, serde_json::from_slice(&body).unwrap_or_default()))
 }
 
-/// Due times and parameters by run, and how often it came.
+/// The due time, the parameters and the number of deliveries of each run, by run ID.
 type Seen = BTreeMap<u64, (u64, String, u32)>;
 
-/// An executor of the application `bank`. Its handler `fail` fails, `mute` never tells a result, and `busy` is refused the first time, as Go's
-/// executor does while a job runs; all others succeed. A run with the parameter `refuse` is refused.
+/// An executor of the application `bank`.
+///
+/// The handler `fail` fails, and `mute` never reports a result. The handler `busy` rejects the
+/// first attempt, as the Go executor does while a job is running. All other handlers succeed. A run
+/// with the parameter `refuse` is rejected.
 #[derive(Clone)]
 struct Executor {
     address: String,
     runs: Arc<Mutex<Seen>>,
-    /// Due times of runs as they came.
+    /// Due times of the runs, in order of arrival.
     order: Arc<Mutex<Vec<u64>>>,
-    /// In which traces runs came.
+    /// The `traceparent` header of each run.
     parents: Arc<Mutex<Vec<String>>>,
 }
 
@@ -170,7 +173,7 @@ impl Executor {
         if let (true, Some(run)) = (is_run, run) {
             let due = body["logDateTime"].as_u64().unwrap();
             let params = body["executorParams"].as_str().unwrap().to_owned();
-            // Runs that come at the same time are seen in another order.
+            // Delay the runs by different times, so that concurrent runs are recorded out of order.
             std::thread::sleep(Duration::from_millis(run % 4 * 2));
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
             assert!(now.as_millis() >= u128::from(due), "it is early");
@@ -179,7 +182,7 @@ impl Executor {
                 .lines()
                 .find_map(|line| line.strip_prefix("traceparent: "));
             let parent = parent.unwrap_or_default().trim().to_owned();
-            // For executors that know Zipkin's headers only.
+            // The node also sends B3 headers, for executors that support only Zipkin.
             let mut ids = parent.split('-').skip(1);
             for name in ["x-b3-traceid", "x-b3-spanid"] {
                 let header = format!("{name}: {}", ids.next().unwrap());
@@ -263,7 +266,8 @@ fn a_job_runs_when_it_is_due_and_when_somebody_asks() {
     let expected = (runs[0]["due"].as_u64().unwrap(), "x".to_owned(), 1);
     assert_eq!(executor.runs.lock().unwrap()[&first], expected);
 
-    // A request that is made twice is one run; what a job is told can be changed for it.
+    // Repeating a request ID does not start a second run. A manual run can override the job's
+    // parameters.
     server.done(&["pause", "interest"]);
     let ask = ["run", "interest", "--params", "y", "--request-id", "r-1"];
     let run = server.done(&ask);
@@ -301,7 +305,7 @@ fn a_job_runs_when_it_is_due_and_when_somebody_asks() {
         );
     }
 
-    // Who has no queue gets the run later.
+    // A run that a busy executor rejects is dispatched again later.
     server.done(&["add", "busy", "--app", "bank", "--handler", "busy"]);
     server.done(&["run", "busy"]);
     let runs = server.until("busy", |runs| runs.iter().all(has_ended));
@@ -341,7 +345,8 @@ fn a_job_runs_when_it_is_due_and_when_somebody_asks() {
     let sources = scripts.lines().filter(|line| !line.starts_with('#'));
     assert_eq!(sources.collect::<Vec<_>>(), ["echo 2", "echo 1"]);
 
-    // What is printed can be put; the same routes are at the executors' port, for whoever knows the token.
+    // The JSON output can be imported again. The executors' port serves the same routes to callers
+    // that have the token.
     let file = root.path().join("jobs.json");
     fs::write(&file, server.done(&["list", "--json"])).unwrap();
     server.done(&["put", &file.to_string_lossy()]);
@@ -384,7 +389,7 @@ fn no_due_time_is_lost_or_doubled_when_the_leader_dies() {
     }
     let executor = Executor::start(&servers.iter().collect::<Vec<_>>());
     let add = ["add", "poll", "--app", "bank", "--handler", "poll"];
-    // Nothing is missed, however long the next leader takes.
+    // With `FIRE_ALL`, no run is missed, however long the election takes.
     servers[0].done(&[&add[..], &["--every", "200", "--misfire", "FIRE_ALL"]].concat());
     servers[1].until("poll", |runs| runs.len() > 5);
     let leads = servers.iter().position(|server| {
@@ -426,7 +431,7 @@ fn a_run_that_fails_is_a_trace_of_which_its_executor_is_told() {
     let node = Node::start_with_all(root.path(), &id, &[&off[..], &more].concat());
     let server = Server { node, admin };
     server.until_serves();
-    // Its own calls are in traces once it takes any.
+    // The node traces its own calls once the trace store is ready.
     server
         .node
         .until("GET /observe/v1/status", |(code, _)| *code == 200);
@@ -488,7 +493,7 @@ fn a_run_is_lost_if_its_executor_has_gone_on_to_a_later_one() {
     server.done(&["trigger", "mute"]);
     let first = server.until("mute", |runs| runs[0]["state"] == "RUNNING");
 
-    // One that is left out says for which.
+    // A skipped run reports which run was still in progress.
     server.done(&["trigger", "mute", "--params", "refuse"]);
     let runs = server.until("mute", |runs| runs[1]["state"] == "SKIPPED");
     let why = server.done(&["why", "mute", &runs[1]["due"].to_string()]);
@@ -501,7 +506,7 @@ fn a_run_is_lost_if_its_executor_has_gone_on_to_a_later_one() {
         "{why}"
     );
 
-    // What is decided within 200 ms might have overtaken it.
+    // Wait, because a run that is triggered within 200 ms could overtake the previous one.
     std::thread::sleep(Duration::from_secs(1));
     server.done(&["trigger", "mute"]);
     let runs = server.until("mute", |runs| runs[0]["state"] != "RUNNING");
@@ -521,7 +526,7 @@ fn what_was_due_while_no_node_ran_is_missed() {
     server.done(&[&add[..], &["--every", "500"]].concat());
     server.until("poll", |runs| runs.len() > 3);
     server.node.kill();
-    // More than what is only late.
+    // Stay down for long enough that the runs count as missed and not only as late.
     std::thread::sleep(Duration::from_secs(7));
     server.node.start_again();
     server.until_serves();
@@ -533,7 +538,7 @@ fn what_was_due_while_no_node_ran_is_missed() {
     server.until("poll", |runs| runs.len() > count);
 }
 
-/// A server of alarms on TLS: its URL, its certificate, and what it was told.
+/// Starts a TLS server for alarms. Returns its URL, its certificate and a receiver of the alarms.
 fn start_alarm_server() -> (String, String, mpsc::Receiver<Value>) {
     let own = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).unwrap();
     let certificate = own.cert.pem();
@@ -605,7 +610,8 @@ fn alarms_go_to_https_addresses_that_are_trusted() {
     assert!(told_foreign.try_recv().is_err());
 }
 
-/// Answers each request with these bytes, or never if there are none.
+/// Starts an executor that responds to each request with `answer`. If `answer` is empty, it never
+/// responds.
 fn start_wrong_executor(admin: &str, app: &str, answer: Vec<u8>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("http://{}/", listener.local_addr().unwrap());
@@ -616,7 +622,7 @@ fn start_wrong_executor(admin: &str, app: &str, answer: Vec<u8>) {
             if answer.is_empty() {
                 silent.push(stream);
             } else if request(&stream).is_some() {
-                // It is not read to its end if it is too long.
+                // The node closes the connection early if the response is too long.
                 let _ = stream.write_all(&answer);
             }
         }

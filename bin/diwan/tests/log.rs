@@ -1,5 +1,6 @@
-//! Nodes whose logs stand in a real engine: the engine is killed, writers are killed and stopped past their lease. What was
-//! acknowledged is there in the end, on every node.
+//! Tests of nodes whose logs are in a real external store. The tests kill the store, and kill log
+//! owners or pause them beyond their lease. Every acknowledged write must be readable on every node
+//! afterwards.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::fs;
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 use crate::engines::{Etcd, Postgres};
 use crate::support::{Node, diwan, free_address, http, said};
 
-/// Three nodes with a lease of a second and nothing but their own store.
+/// Starts three nodes with a lease of one second and only the system log.
 fn nodes(root: &Path, url: &str) -> Vec<Node> {
     let config = root.join("node.toml");
     fs::write(&config, "[engine]\nlease_ms = 1000\ntimeout_ms = 1000\n").unwrap();
@@ -21,11 +22,11 @@ fn nodes(root: &Path, url: &str) -> Vec<Node> {
     ids.iter().map(|id| Node::start(root, id, &more)).collect()
 }
 
-/// The place of the node that leads the nodes' own log, as one that is not `but` sees it.
+/// Waits until a node other than `but` leads the system log, and returns its index.
 fn owner(nodes: &[Node], but: Option<usize>) -> usize {
     let began = Instant::now();
     loop {
-        // One that stands still answers nobody.
+        // Skip the node `but`, which may be paused and would not respond.
         let others = nodes
             .iter()
             .enumerate()
@@ -62,7 +63,8 @@ fn inspect_owner(node: &Node) -> Result<(), String> {
     }
 }
 
-/// Writes registers one after the other until it is told to stop; returns those whose writes were acknowledged.
+/// Writes registers sequentially until `stop` is set. Returns the numbers of the acknowledged
+/// writes.
 fn write(admins: &[String], stop: &AtomicBool) -> Vec<usize> {
     let mut done = Vec::new();
     let mut place = 0;
@@ -79,7 +81,7 @@ fn write(admins: &[String], stop: &AtomicBool) -> Vec<usize> {
                     done.push(number);
                     break;
                 }
-                // Unknown, or no answer: the same write again does no harm.
+                // The outcome is unknown. The write is idempotent, so retry it on the next node.
                 _ => place += 1,
             }
             std::thread::sleep(Duration::from_millis(5));
@@ -89,7 +91,7 @@ fn write(admins: &[String], stop: &AtomicBool) -> Vec<usize> {
     done
 }
 
-/// Kills and stops nodes and the engine while registers are written.
+/// Kills and pauses nodes and the external store while registers are being written.
 fn nothing_acknowledged_is_lost(
     url: &str,
     mut end_engine: impl FnMut(),
@@ -124,7 +126,8 @@ fn nothing_acknowledged_is_lost(
         );
         nodes[first].start_again();
 
-        // One that stands still past its lease, and goes on while another leads: there are two that think they do.
+        // Pause the owner beyond its lease and resume it after a takeover, so that two nodes
+        // believe they are the leader.
         nodes[second].signal("-STOP");
         let began = Instant::now();
         let third = owner(&nodes, Some(second));
@@ -166,7 +169,8 @@ fn nothing_acknowledged_is_lost(
     };
     nodes[leads].until("GET /log", |(_, body)| !body.contains("\"snapshot\":null"));
 
-    // Asked to stop, it leaves its log, and another node takes it without waiting for the lease.
+    // On a graceful shutdown, the owner releases its log, and another node takes over without
+    // waiting for the lease.
     let left = nodes.remove(leads);
     let began = Instant::now();
     let (code, log) = left.end("-TERM");
@@ -177,7 +181,7 @@ fn nothing_acknowledged_is_lost(
         began.elapsed()
     );
 
-    // A node that comes with nothing restores the snapshot.
+    // A new node without data restores the snapshot.
     let ids = nodes.iter().map(|node| node.id.clone()).collect::<Vec<_>>();
     let id = free_address();
     let peers = [ids, vec![id.clone()]].concat().join(",");
@@ -202,7 +206,8 @@ fn nothing_acknowledged_is_lost(
     );
 }
 
-/// The bank moves its money by sagas, or by TCC, on a node that keeps its logs in the engine; a service and the node are killed.
+/// Runs the bank demo, with sagas or TCC, on a node that uses the external store. The demo kills a
+/// service and the node.
 fn no_money_is_lost(url: &str, more: &[&str]) {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("bank").to_string_lossy().into_owned();
@@ -233,7 +238,7 @@ fn on_postgres() {
     nothing_acknowledged_is_lost(&url, || postgres.kill(), || postgres.run());
 }
 
-/// Nodes are stopped, their logs are copied to the other engine, and they go on from there.
+/// Stops the nodes, copies their logs to the other store, and restarts the nodes on that store.
 #[test]
 #[ignore = "needs etcd and PostgreSQL"]
 fn logs_move_from_etcd_to_postgres() {
@@ -266,7 +271,7 @@ fn logs_move_from_etcd_to_postgres() {
     assert_eq!(node.http("PUT /meta/owner", "Bob").0, 200);
 }
 
-/// Roles whose logs are not asked for here.
+/// Flags that disable the roles that these tests do not need.
 const OFF: [&str; 6] = [
     "--no-registry",
     "--no-tx",
@@ -286,7 +291,8 @@ fn copy(arguments: &[&str]) -> (i32, String, String) {
     )
 }
 
-/// A node keeps its log itself, then in an engine, then itself again: with a snapshot and without, nothing is missing or comes twice.
+/// Moves a log from the local disk to an external store and back, with and without a snapshot. No
+/// entry may be lost or duplicated.
 fn a_log_moves_there_and_back(urls: [&str; 2]) {
     for (url, with_snapshot) in urls.into_iter().zip([false, true]) {
         let root = tempfile::tempdir().unwrap();
@@ -340,7 +346,8 @@ fn a_log_moves_there_and_back(urls: [&str; 2]) {
     }
 }
 
-/// Of a cluster the disks of a majority are needed: one alone may lack what was acknowledged.
+/// Copying a cluster's log requires the data directories of a majority, because a single node may
+/// lack acknowledged entries.
 fn a_cluster_moves(url: &str) {
     let root = tempfile::tempdir().unwrap();
     let ids: Vec<String> = (0..3).map(|_| free_address()).collect();
@@ -406,8 +413,8 @@ fn logs_move_between_disks_and_postgres() {
     a_cluster_moves(&three);
 }
 
-/// etcd runs out of its quota under three nodes: writes are refused as such, reads go on, and nothing acknowledged is missing when
-/// there is space again.
+/// Fills etcd's quota under three nodes. Writes are rejected with a disk-full error, reads
+/// continue, and no acknowledged write is lost.
 #[test]
 #[ignore = "needs etcd and PostgreSQL"]
 fn a_full_etcd_loses_nothing() {
@@ -445,10 +452,11 @@ fn a_full_etcd_loses_nothing() {
         }
     };
     there(stored);
-    // Without space its owner can give no sign of life, and nobody else can take the log: it stays the owner's past its lease.
+    // While the store is full, the owner cannot renew its lease and no other node can take over, so
+    // the owner keeps the log.
     std::thread::sleep(Duration::from_secs(3));
     assert_eq!(owner(&nodes, None), leads);
-    // The node tries again from time to time: in between it does not know.
+    // The node retries periodically, and may not report the store as full between attempts.
     let began = Instant::now();
     loop {
         let leads = owner(&nodes, None);
@@ -474,7 +482,7 @@ fn a_full_etcd_loses_nothing() {
     there(stored + 1);
 }
 
-/// Many logs have many owners, and have them again after nodes have started anew.
+/// Log ownership is spread over the nodes, and is spread again after a node restarts.
 #[test]
 #[ignore = "needs etcd and PostgreSQL"]
 fn logs_are_spread_over_nodes() {
@@ -508,7 +516,7 @@ fn logs_are_spread_over_nodes() {
             id,
             &[&more[..], &[&config]].concat(),
         ));
-        // The first one has the logs for itself.
+        // The first node initially owns all logs.
         nodes[nodes.len() - 1].until_ready();
     }
     let owned = |nodes: &[Node]| -> Vec<usize> {
@@ -532,7 +540,8 @@ fn logs_are_spread_over_nodes() {
         }
     };
     println!("of 13 logs nodes own {:?}", owned(&nodes));
-    // Whose a log is follows from its name and the nodes' addresses: one of three may have none.
+    // The preferred owner depends on the log's name and the nodes' addresses, so one of the three
+    // nodes may own no log.
     let spread = until(&nodes, &|owned| owned[1] + owned[2] > 0);
     println!("then {spread:?}");
     let other = if spread[1] > 0 { 1 } else { 2 };
@@ -542,7 +551,8 @@ fn logs_are_spread_over_nodes() {
     println!("and at last {:?}", until(&nodes, &|owned| owned[other] > 0));
 }
 
-/// Somebody edits a block, or deletes one: a node that comes to it says which, ends, and appends nothing.
+/// A node that reads an edited or deleted block reports the block's number and exits without
+/// appending.
 #[test]
 #[ignore = "needs etcd and PostgreSQL"]
 fn blocks_that_were_edited_or_deleted_end_a_node() {
@@ -598,7 +608,7 @@ fn blocks_that_were_edited_or_deleted_end_a_node() {
         };
         let (code, err) = ends(&["--log", &url]);
         assert!(code != 0 && err.contains(says), "{url}: {code} {err}");
-        // A copy says so, too, and no node takes the half of it for the log.
+        // A copy also reports the block, and a node rejects the incomplete copy.
         let half = format!("{}-copy-{}", etcd.url(), place);
         let (code, _, err) = copy(&[&url, &half, "system"]);
         assert!(code == 1 && err.contains("block 3"), "{err}");
@@ -607,7 +617,7 @@ fn blocks_that_were_edited_or_deleted_end_a_node() {
     }
 }
 
-/// An engine that is not there, or is no engine for logs: the node says so and ends.
+/// A node exits with an error if the external store is unreachable or unsupported.
 #[test]
 fn an_engine_that_is_not_to_be_had_is_named() {
     let root = tempfile::tempdir().unwrap();

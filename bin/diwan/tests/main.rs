@@ -1,4 +1,4 @@
-//! All integration tests of this crate are one program: it links once.
+//! All integration tests of this crate are in one binary, so that they are linked only once.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod access;

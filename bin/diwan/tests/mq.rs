@@ -1,4 +1,5 @@
-//! The message queue of a node: by its operator's commands, and by what clients and strangers send to its ports.
+//! Tests of the message queue, through operator commands and through valid and invalid requests to
+//! its ports.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -28,7 +29,7 @@ pub fn start(root: &Path) -> Queue {
 }
 
 pub fn start_with(root: &Path, settings: &str) -> Queue {
-    // A second log has the ports behind those of the first one.
+    // A second log uses the ports that follow those of the first.
     let [names, broker, _, grpc, _] = std::array::from_fn(|_| free_address());
     let config = root.join("mq.toml");
     let text =
@@ -126,7 +127,7 @@ fn an_operator_sees_what_clients_send_and_a_restart_keeps_it() {
         (sent.code, sent.fields.get("queueOffset")),
         (response::SUCCESS, Some("1"))
     );
-    // Whoever lost the answer and comes by another connection is told the same.
+    // A retry on another connection, as after a lost response, gets the same message ID.
     let (again, _) = queue
         .connect()
         .ask(code::SEND_MESSAGE_V2, &SEND, b"order 18");
@@ -201,13 +202,13 @@ fn an_operator_sees_what_clients_send_and_a_restart_keeps_it() {
     assert!(metrics.contains(lag) && metrics.contains("rocketmq_messages_in_total 2\n"));
 }
 
-/// The log's time stands still while no node runs, and the queue's does not.
+/// Log time does not advance while no node is running, but message timestamps must.
 #[test]
 fn messages_have_the_time_of_the_wall_clock_after_an_outage() {
     let root = tempfile::tempdir().unwrap();
     let mut queue = start(root.path());
     queue.mq(&["send", "orders", "before"]);
-    // In its first moments a log is of the version that knows no wall clock.
+    // A new log starts at version 1, which has no wall-clock time.
     let is_raised =
         |(code, said): &(u16, String)| *code == 200 && !said.contains(r#""version":1,"#);
     queue.node.until("GET /raft/mq", is_raised);
@@ -217,7 +218,7 @@ fn messages_have_the_time_of_the_wall_clock_after_an_outage() {
     queue
         .node
         .until("GET /mq/v1/topics", |(code, _)| *code == 200);
-    // Also the first one of a leadership.
+    // The first message of a new leader must also have the wall-clock time.
     let from = jiff::Timestamp::now() - Duration::from_secs(1);
     queue.mq(&["send", "orders", "after"]);
     let tail = ["tail", "orders", "--once", "--from", &from.to_string()];
@@ -345,7 +346,8 @@ fn bad_requests_are_answered_in_the_protocols_own_codes() {
         );
         assert!(answer.remark.is_some(), "{request} {fields:?}");
     }
-    // Where the next command begins cannot be said.
+    // After these frames the start of the next command is unknown, so the node closes the
+    // connection.
     for frame in [
         &b"\0\0\0\x08\0\0\0\x7f\0\0\0\0"[..],
         b"\0\0\0\x06\0\0\0\x02[]",
@@ -382,7 +384,7 @@ fn without_room_messages_are_refused_and_consumers_go_on() {
         client.ask(code::SEND_MESSAGE_V2, &SEND, b"before").0.code,
         0
     );
-    // No disk has as much room as is to be left from now on.
+    // Require more free space than any disk has.
     let settings = fs::read_to_string(&queue.config).unwrap();
     let short = format!("{settings}reserve_mb = 1000000000000\n");
     fs::write(&queue.config, short).unwrap();
@@ -410,7 +412,7 @@ fn without_room_messages_are_refused_and_consumers_go_on() {
     queue
         .node
         .until("GET /mq/v1/topics", |(code, _)| *code == 200);
-    // The log still says what it was told: until the node says otherwise.
+    // The disk-full state is stored in the log, and remains until the node clears it.
     let sent = |_: &()| {
         let mut client = queue.connect();
         client.ask(code::SEND_MESSAGE_V2, &SEND, b"after").0.code == 0
@@ -434,7 +436,7 @@ pub fn pop(invisible_ms: &str) -> [(&'static str, &str); 8] {
     ]
 }
 
-/// What a client makes of an answer, for a message of it.
+/// Builds the `extraInfo` string that a client derives from a pop response for one message.
 fn extra_info(answer: &Command, message: &Message<'_>) -> String {
     let field = |name| answer.fields.get(name).unwrap();
     let kind = u8::from(message.topic.starts_with("%RETRY%"));
@@ -500,7 +502,7 @@ fn messages_that_are_given_one_by_one_come_again_until_they_are_done() {
     }
 }
 
-/// Waits until there are so many.
+/// Waits until `seen` has at least `count` entries.
 async fn until(seen: &Mutex<Vec<String>>, count: usize) -> Vec<String> {
     let began = std::time::Instant::now();
     loop {
@@ -557,7 +559,8 @@ fn a_rust_program_sends_transacts_and_consumes() {
         committed.commit().await.unwrap();
         rolled_back.rollback().await.unwrap();
         assert_eq!(until(&seen, 2).await, ["sent", "committed"]);
-        // Nobody says what became of these two: the node asks.
+        // These two transactions are never finished, so the node checks their status with the
+        // producer.
         drop(producer.begin(message("forgotten")).await.unwrap());
         drop(producer.begin(message("never")).await.unwrap());
         assert_eq!(until(&seen, 3).await[2], "forgotten");
@@ -565,7 +568,7 @@ fn a_rust_program_sends_transacts_and_consumes() {
         queue.node.kill();
         queue.node.start_again();
         producer.send(message("after")).await.unwrap();
-        // What was refused comes again after ten seconds.
+        // A message that the consumer rejected is redelivered after ten seconds.
         let mut all = until(&seen, 5).await;
         all.sort();
         assert_eq!(all, ["after", "committed", "forgotten", "sent", "sent"]);
@@ -622,7 +625,7 @@ fn a_topic_has_queues_in_each_log() {
     assert_eq!(all.lines().count(), 10, "{all}");
 }
 
-/// Access keys count at once, wherever they were given, and no longer than that.
+/// Creating or deleting an access key takes effect immediately.
 #[test]
 fn keys_are_given_and_taken_away_while_the_queue_runs() {
     let root = tempfile::tempdir().unwrap();
@@ -681,7 +684,7 @@ fn a_topic_may_be_content_with_the_leader() {
     let mut client = queue.connect();
     let (answer, _) = client.ask(code::SEND_MESSAGE_V2, &SEND, b"one");
     assert_eq!(answer.code, response::SUCCESS, "{answer:?}");
-    // It has no place until it is durable, which it may be already.
+    // The offset is -1 until the message is durable, which it may already be.
     let offset = answer.fields.get("queueOffset").unwrap();
     assert!(["-1", "0"].contains(&offset), "{answer:?}");
     queue.node.until("GET /mq/v1/topics/orders", |(_, topic)| {

@@ -84,7 +84,7 @@ fn an_sql92_subscription_is_rejected_and_leaves_the_offset_unchanged() {
         ),
         (code::POP_MESSAGE, with(&commits, &pop), ""),
         (code::HEART_BEAT, Vec::new(), &*heartbeat),
-        // These two take the type from the heartbeat.
+        // These two pulls use the expression type from the heartbeat.
         (code::PULL_MESSAGE, commits.clone(), ""),
         (
             code::PULL_MESSAGE,

@@ -1,4 +1,4 @@
-//! Messages that wait, come back or are given up, and what an operator does about them.
+//! Tests of delayed messages, retries and dead letters, and of the operator commands for them.
 
 use diwan_rocketmq::codes::{request as code, response};
 use diwan_rocketmq::{Message, OffsetId};
@@ -26,7 +26,7 @@ pub fn with<'a>(fields: &Fields<'a>, others: &Fields<'a>) -> Vec<(&'static str, 
     kept.chain(others).copied().collect()
 }
 
-/// Where it stands.
+/// Sends a message and returns the offset from its message ID.
 pub fn send(client: &mut Client, fields: &Fields<'_>, body: &[u8]) -> String {
     let (sent, _) = client.ask(code::SEND_MESSAGE_V2, &with(&SEND, fields), body);
     assert_eq!(sent.code, 0, "{:?}", sent.remark);
@@ -52,7 +52,7 @@ fn what_a_consumer_with_order_gives_up_is_a_dead_letter_until_an_operator_sees_t
         ("j", "3"),
         ("l", "2"),
     ];
-    // More than are shown at once.
+    // Create more dead letters than fit on one page.
     for _ in 0..11 {
         (0..100)
             .for_each(|_| client.say(code::SEND_MESSAGE_V2, &with(&SEND, &given_up), b"poison"));
@@ -191,7 +191,7 @@ fn ten_thousand_long_polls_end_at_once_beside_a_consumer_that_reads_nothing() {
     let mut consumers: Vec<Client> = (0..50).map(|_| queue.connect()).collect();
     for consumer in &mut consumers {
         (0..200).for_each(|_| consumer.say(code::PULL_MESSAGE, &waits, b""));
-        // All before it have been read.
+        // The response shows that the node has read all earlier requests.
         consumer.ask(9_999, &[], b"");
     }
     send(&mut client, &[], b"for all");

@@ -1,4 +1,5 @@
-//! What strangers may send to the queue's gRPC port: each call ends with a typed answer, and the next one is served.
+//! Sends invalid requests to the queue's gRPC port. Each call must return a specific status, and
+//! the next call must be served.
 
 use std::time::Duration;
 
@@ -36,14 +37,15 @@ fn frame(message: &[u8]) -> Vec<u8> {
     [&[0][..], &length, message].concat()
 }
 
-/// What a call says: gRPC's own status, and that of the first message; all answers begin with theirs.
+/// Returns the gRPC status of a call and the RocketMQ status code of its first message. Every
+/// response type starts with a status.
 async fn call(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, i32) {
     let (status, first) = ask(client, method, body).await;
     let first = first.map(|first| StatusResponse::decode(first).unwrap());
     (status, first.map_or(0, |first| first.status.unwrap().code))
 }
 
-/// gRPC's own status, and the first message.
+/// Returns the gRPC status of a call and its first message.
 async fn ask(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, Option<Bytes>) {
     let path = if method.starts_with('/') {
         method.to_owned()
@@ -116,7 +118,7 @@ fn bad_calls_are_answered_in_the_protocols_own_codes() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let mut client = connect(&queue.grpc).await;
-        // Frames that are none.
+        // Unknown methods and malformed frames.
         for (method, body, status) in [
             ("/other.Service/Do", frame(b""), 12),
             ("NoSuchMethod", frame(b""), 12),
@@ -222,7 +224,7 @@ fn bad_calls_are_answered_in_the_protocols_own_codes() {
             ),
             ("RecallMessage", recall.encode_to_vec(), Code::NotFound),
             ("SyncLiteSubscription", Vec::new(), Code::Unsupported),
-            // The message of before is there, and nothing else.
+            // The queue contains only the message that was sent earlier.
             (
                 "ReceiveMessage",
                 receive("billing", "orders", 30_000),
@@ -322,7 +324,8 @@ fn each_message_of_a_request_has_an_answer_of_its_own() {
     assert_eq!(answer.status.unwrap().code, refused);
 }
 
-/// A farewell is a renewal for no time: it shows at once which messages a heartbeat would keep hidden.
+/// A client's termination notice renews its messages for zero time. This immediately reveals the
+/// messages that a heartbeat would keep invisible.
 #[test]
 fn only_what_was_given_over_a_connection_is_renewed_there() {
     let root = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Import and export over Nacos' HTTP API.
+//! Tests of import and export over Nacos' HTTP API.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

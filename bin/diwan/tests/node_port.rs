@@ -1,4 +1,5 @@
-//! The node port of a cluster that has a login but no token. Each host is a network namespace.
+//! Tests of the node port in a cluster that has a login but no token. Each host is a network
+//! namespace.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

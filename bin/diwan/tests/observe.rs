@@ -1,4 +1,5 @@
-//! Calls between Rust services reach a node as spans: those that matter, whole. All nodes of a cluster answer alike.
+//! Tests of tracing. Sampled traces of calls between Rust services reach a node completely, and all
+//! nodes of a cluster return the same results.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -21,13 +22,13 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[diwan::service(interface = "com.x.Shop")]
 pub trait Shop {
-    /// Sells.
+    /// Buys goods for `amount`.
     async fn buy(&self, amount: i64) -> Result<i64, diwan::hessian::Throwable>;
 }
 
 #[diwan::service(interface = "com.x.Bank")]
 pub trait Bank {
-    /// Pays.
+    /// Pays `amount`.
     async fn pay(&self, amount: i64) -> Result<i64, diwan::hessian::Throwable>;
 }
 
@@ -46,7 +47,7 @@ struct Seller(BankClient);
 
 impl Shop for Seller {
     async fn buy(&self, amount: i64) -> Result<i64, diwan::hessian::Throwable> {
-        // The customer hears of nothing.
+        // The shop hides a failed payment from its caller.
         Ok(charge(&self.0, amount).await)
     }
 }
@@ -57,7 +58,7 @@ async fn charge(bank: &BankClient, amount: i64) -> i64 {
     bank.pay(amount).await.unwrap_or(0)
 }
 
-/// A node that has nothing but traces, and where it takes them.
+/// Starts a node with only the trace store. Returns the node and its OTLP address.
 fn start(root: &Path, id: &str, peers: &str) -> (Node, String) {
     let config = root.join(format!("{id}.toml"));
     let [grpc, http, zipkin, jaeger, lookout] = std::array::from_fn(|_| free_address());
@@ -89,7 +90,7 @@ fn ask(node: &Node, arguments: &[&str]) -> (i32, String, String) {
     said(asked.unwrap())
 }
 
-/// Whether a span of this trace was taken.
+/// Sends a span of `trace` and returns true if the node accepted it.
 pub fn send_span(otlp: &str, trace: &str) -> bool {
     let span = json!({ "traceId": trace, "spanId": "0000000000000001", "name": "pay", "kind": 2,
         "startTimeUnixNano": "1700000000000000000", "endTimeUnixNano": "1700000000000000100" });
@@ -99,7 +100,8 @@ pub fn send_span(otlp: &str, trace: &str) -> bool {
     answer.is_some_and(|(code, _)| code == 200)
 }
 
-/// Asks until the answer is as wanted: a role begins a moment after its node, and spans come a moment after their calls.
+/// Repeats a command until its output satisfies `wanted`. Roles start shortly after their node, and
+/// spans arrive shortly after their calls.
 fn until(node: &Node, arguments: &[&str], wanted: impl Fn(&Value) -> bool) -> Value {
     let began = Instant::now();
     loop {
@@ -183,14 +185,15 @@ fn the_one_failed_call_is_kept_with_all_that_led_to_it() {
     assert_eq!((code, names), (0, wanted.to_vec()), "{drawn}");
     let (_, all, _) = ask(&node, &["trace", "find", "amount = 13", "--json"]);
     assert_eq!(serde_json::from_str::<Value>(&all).unwrap(), found);
-    // It is counted once the node has answered.
+    // A span is counted as sent once the node has responded.
     let began = Instant::now();
     while Tracer::global().counts().sent != 5 {
         assert!(began.elapsed() < WAIT_TIMEOUT, "{:?}", Tracer::global());
         std::thread::sleep(Duration::from_millis(20));
     }
 
-    // What was not kept was counted: the customers' calls as what the program began by itself, and two at servers.
+    // Calls are counted even if their spans are not kept. Each purchase counts as one root call and
+    // two server calls.
     let services = until(&node, &["top", "--once", "--json"], |services| {
         services[0]["calls"] == 150
     });
@@ -212,7 +215,8 @@ fn the_one_failed_call_is_kept_with_all_that_led_to_it() {
         assert!(metrics.contains(&line), "{line}{metrics}");
     }
 
-    // A trace that nobody keeps is still in the program, which is asked for it.
+    // A trace that was not sampled is still in the application's buffer, and the node fetches it
+    // from there.
     let context = std::sync::Arc::new(SpanContext::root(1));
     let other = diwan::trace::within(&context, || block_on(shop.buy(7)).unwrap());
     assert_eq!(other, 7);
@@ -229,7 +233,8 @@ fn the_one_failed_call_is_kept_with_all_that_led_to_it() {
     assert_eq!(shown["errors"], 0);
 }
 
-/// A proxy whose only host is not there, and where it listens. It ends with its standard input.
+/// Starts a proxy whose only upstream host is unreachable. Returns the process and its address. The
+/// proxy exits when its standard input closes.
 fn proxy_of_nobody(root: &Path, protocol: &str, matches: &Value, otlp: &str) -> (Child, String) {
     let [listen, nobody] = std::array::from_fn(|_| free_address());
     let proxy = json!({ "type": "proxy", "config": { "downstream_protocol": protocol, "router_config_name": "all" } });
@@ -269,7 +274,7 @@ fn a_one_way_call_that_the_proxy_cannot_pass_on_is_in_its_trace() {
     let headers = ["service", "com.x.Bank:1.0", "traceparent", &parent]
         .map(counted)
         .concat();
-    // Bolt 1, one-way, a request of id 1 in Hessian; no timeout, class or content.
+    // A Bolt v1 one-way request with ID 1 in Hessian, without a timeout, a class or content.
     let head = [
         1,
         2,
@@ -323,7 +328,7 @@ fn the_proxy_tells_of_its_last_failures_before_it_ends() {
     for _ in 0..2 {
         assert_eq!(http(&listen, "GET /pay", &headers, "").unwrap().0, 502);
     }
-    // It closes standard input.
+    // `wait` closes the proxy's standard input, which stops it.
     assert!(mesh.wait().unwrap().success());
     let shown = until(
         &node,

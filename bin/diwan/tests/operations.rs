@@ -1,4 +1,5 @@
-//! A node as somebody runs it who has never heard of it: started without arguments but for an address, named anew, watched, given certificates.
+//! Tests of basic node operations: starting with only an address, renaming, monitoring and
+//! certificates.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -38,7 +39,7 @@ fn a_node_at_another_address_of_loopback_is_there_with_all_it_has() {
     );
     assert_eq!(node.stop(), Some(0));
 
-    // Another name: only if that is meant.
+    // Starting under another name requires `--rename`.
     let (host, data) = (free_host(), node.data.clone());
     let mut refused = Server::start_at(&data, &host, &[]);
     assert_eq!(refused.child.wait().unwrap().code(), Some(4));
@@ -146,7 +147,7 @@ fn certificates_are_read_again_when_their_files_change() {
             .contains("diwan_certificate_days_left 36")
     );
 
-    // A certificate of another authority is not taken, and does not count as a renewal.
+    // A certificate from another authority is rejected and does not count as a renewal.
     let foreign = root.path().join("foreign");
     let mut command = diwan();
     command.args(["cert", "dev", &hosts[0], "--days", "3000", "--dir"]);
@@ -158,13 +159,13 @@ fn certificates_are_read_again_when_their_files_change() {
     let metrics = nodes[0].until("GET /metrics", "");
     assert!(metrics.contains("diwan_certificate_days_left 36"));
 
-    // An authority whose key is kept elsewhere is not replaced by mistake.
+    // An authority whose key is stored elsewhere must not be replaced by accident.
     fs::remove_file(format!("{certificates}/ca.key")).unwrap();
     let command = ["cert", "dev", &hosts[0], "--dir", &certificates];
     let (code, _, why) = said(diwan().args(command).output().unwrap());
     assert!(code == 1 && why.contains("restore the key"), "{why}");
 
-    // Another authority: nobody believes the old certificates any more.
+    // Create a new authority, so that the old certificates are no longer trusted.
     fs::remove_file(format!("{certificates}/ca.pem")).unwrap();
     make();
     for node in &nodes {
@@ -174,7 +175,7 @@ fn certificates_are_read_again_when_their_files_change() {
     nodes[1].until_ready();
 }
 
-/// A certificate for a host that ended yesterday, in place of the one that is there.
+/// Replaces the certificate of `host` with one that expired yesterday.
 fn put_ended_certificate(directory: &Path, host: &str) {
     let read = |file: &str| fs::read_to_string(directory.join(file)).unwrap();
     let mut authority = CertificateParams::new(Vec::new()).unwrap();
@@ -242,14 +243,14 @@ fn a_node_whose_certificate_has_ended_or_is_anothers_stays_out_until_it_has_a_ne
     second.until_ready();
 }
 
-/// In Kubernetes a node starts before its name is known.
+/// In Kubernetes, a node starts before its DNS name resolves.
 #[test]
 #[ignore = "needs user namespaces"]
 fn a_node_waits_for_its_own_name() {
     let root = tempfile::tempdir().unwrap();
     let hosts = root.path().join("hosts");
     fs::write(&hosts, "127.0.0.1 localhost\n").unwrap();
-    // A hosts file of its own, and nobody who could be asked for names.
+    // Give the node its own hosts file and no DNS server.
     let inside = "mount --bind \"$0\" /etc/hosts && ip link set lo up && exec \"$@\"";
     let unshare = ["--user", "--map-root-user", "--mount", "--net", "sh", "-c"];
     let command = |rest: &[&str]| {
@@ -266,7 +267,7 @@ fn a_node_waits_for_its_own_name() {
     node.until_logged("started node=late.test:8701", 1);
 }
 
-/// Somebody types `diwan server` and sees where everything is. `script` gives it a terminal.
+/// On a terminal, `diwan server` prints its addresses. `script` provides the terminal.
 #[test]
 #[ignore = "needs script(1)"]
 fn a_terminal_shows_where_everything_is() {

@@ -1,4 +1,4 @@
-//! The service registry as operators and applications without a registry client see it: real nodes, HTTP and the command line.
+//! Tests of the service registry on real nodes, through HTTP and the command line.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::fs;
@@ -43,7 +43,7 @@ impl Registry {
         }
     }
 
-    /// Exit code, standard output, standard error of `diwan registry`.
+    /// Runs `diwan registry` and returns its exit code, standard output and standard error.
     fn run(&self, arguments: &[&str]) -> (i32, String, String) {
         let mut command = diwan();
         command.arg("registry").args(arguments);
@@ -51,7 +51,7 @@ impl Registry {
         said(command.output().unwrap())
     }
 
-    /// The same with something on standard input.
+    /// Runs `diwan registry` with `input` on its standard input.
     fn run_with(&self, arguments: &[&str], input: &str) -> (i32, String, String) {
         let mut command = diwan();
         command.arg("registry").args(arguments);
@@ -92,7 +92,8 @@ impl Registry {
         assert_eq!(said.1, r#"{"success":true,"errorMessage":""}"#);
     }
 
-    /// A client of the protocol, with so many instances; it is connected as long as what is returned lives.
+    /// Connects a registry client and registers `instances` instances. The client stays connected
+    /// until the stream is dropped.
     fn connect(&self, instances: usize) -> TcpStream {
         let mut stream = TcpStream::connect(&self.listen).unwrap();
         stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
@@ -109,7 +110,7 @@ impl Registry {
             let class = publisher.class(Codec::Protobuf);
             let mut content = Vec::new();
             publisher.encode(Codec::Protobuf, &mut content);
-            // Bolt v1, a request, 3 s, no header.
+            // A Bolt v1 request with a timeout of 3 s and no header.
             let mut frame = vec![1, 1, 0, 1, 1];
             frame.extend(u32::try_from(number).unwrap().to_be_bytes());
             frame.push(Codec::Protobuf.byte());
@@ -181,7 +182,7 @@ fn until<T: std::fmt::Debug>(ask: impl Fn() -> T, wanted: impl Fn(&T) -> bool) -
     }
 }
 
-/// `#` ends a URL.
+/// Returns the service name with `#` escaped, because `#` would start the URL's fragment.
 fn encoded() -> String {
     NAME.replace('#', "%23")
 }
@@ -218,7 +219,7 @@ fn one_node_is_asked_and_operated() {
     let url = "127.0.0.1:12200?p=1&v=4.0&_SERIALIZETYPE=protobuf&app_name=app";
     assert_eq!(subscribed["datas"], json!([url]), "{subscribed}");
 
-    // What there is.
+    // List services, instances and subscribers.
     let services = registry.text(&["services", "--contains", "Hello"]);
     assert!(
         services.contains("com.x.Hello:1.0@DEFAULT SOFA"),
@@ -242,7 +243,7 @@ fn one_node_is_asked_and_operated() {
         "{err}"
     );
 
-    // The original's questions.
+    // Query SOFARegistry's HTTP routes.
     let (session, meta) = (&registry.session, &registry.meta);
     let publishers = get(
         session,
@@ -278,7 +279,7 @@ fn one_node_is_asked_and_operated() {
     );
     assert!(datum.1.contains("12200"), "{datum:?}");
 
-    // Pushes stop and go on; browsers do not stop them.
+    // Pushes can be stopped and resumed, but not by a request from a browser.
     assert_eq!(get(meta, "/stopPushDataSwitch/open")["success"], true);
     until(
         || get(session, "/digest/pushSwitch"),
@@ -306,7 +307,7 @@ fn one_node_is_asked_and_operated() {
         |said| said == "open: pushes go out\n",
     );
 
-    // Lists of addresses.
+    // Update the address blacklist and take clients offline.
     let bad = ask(
         meta,
         "POST /blacklist/update",
@@ -372,7 +373,7 @@ fn one_node_is_asked_and_operated() {
         assert!(metrics.contains(line), "{line}: {metrics}");
     }
 
-    // What was published ends.
+    // Unpublish and unsubscribe.
     let wanted = r#"{"serviceName":"com.x.Hello:1.0"}"#;
     assert_eq!(
         ask(&registry.mosn, "POST /services/unpublish", JSON, wanted).0,
@@ -434,7 +435,8 @@ fn three_nodes_are_asked_together() {
         code == 1 && err.contains("node 10.0.0.9:1 is not a member"),
         "{err}"
     );
-    // Many vanish at the second node: it holds them, and lets go when the first one is told to.
+    // Many instances disconnect from the second node. That node holds back their removal until a
+    // release command is sent to the first node.
     drop(nodes[1].connect(12));
     let held = until(
         || first.text(&["guard", "list"]),
@@ -459,7 +461,7 @@ fn three_nodes_are_asked_together() {
         |said| said["data"]["slotTableStable"] == true,
     );
     assert_eq!(stable["data"]["nodes"].as_object().unwrap().len(), 3);
-    // What one is told counts everywhere.
+    // A setting changed through one node applies on all nodes.
     first.text(&["switch", "close"]);
     for other in &nodes {
         until(
@@ -482,7 +484,8 @@ fn three_nodes_are_asked_together() {
     assert_eq!(said, (200, r#"{"success":true,"message":""}"#.to_owned()));
 }
 
-/// A key that one node is told counts at all of them, also for what was registered before, and no client is told it.
+/// An access key added through one node applies on all nodes, including to existing registrations.
+/// The secret is never sent to clients.
 #[test]
 fn access_keys_are_in_the_log() {
     let root = tempfile::tempdir().unwrap();
@@ -518,7 +521,7 @@ fn access_keys_are_in_the_log() {
     let (code, out, err) = first.run_with(&["keys", "add", "shop"], "0123456789abcdef\n");
     assert_eq!((code, out.as_str()), (0, "shop is known\n"), "{err}");
     until(|| other.text(&["keys", "list"]), |said| said == "shop\n");
-    // Clients that did not sign have to come again, and are refused.
+    // Clients that did not sign must register again, and are rejected.
     until(count, |instances| {
         *instances == Some(0) || instances.is_none()
     });
@@ -566,7 +569,7 @@ fn what_was_stopped_is_stopped_after_a_restart_from_the_beginning() {
     let id = free_address();
     let start = || {
         let registry = Registry::start(root.path(), &id, &[]);
-        // The first answer of all.
+        // Wait for the first successful response.
         until(
             || registry.run(&["switch", "status"]),
             |(code, ..)| *code == 0,
@@ -586,8 +589,9 @@ fn what_was_stopped_is_stopped_after_a_restart_from_the_beginning() {
     assert_eq!(registry.text(&["offline"]), "offline: 10.0.0.7\n");
 }
 
-/// A client that ends its side only is gone, whether it still reads or not; one that sends half a message and says no more is
-/// nobody's provider, and disturbs nobody.
+/// A client that half-closes its connection is treated as disconnected, whether or not it still
+/// reads. A client that stalls in the middle of a message registers nothing and does not affect
+/// other clients.
 #[test]
 fn half_closed_connections_are_ended_and_their_instances_go() {
     let root = tempfile::tempdir().unwrap();
@@ -607,7 +611,7 @@ fn half_closed_connections_are_ended_and_their_instances_go() {
     let mut stream = registry.connect(3);
     assert_eq!(until(count, |instances| *instances == 3), 3);
     stream.shutdown(Shutdown::Write).unwrap();
-    // It is told so by the end of the other side, and its instances go after the grace.
+    // The node closes its side, and removes the instances after the grace period.
     assert_eq!(stream.read_to_end(&mut Vec::new()).unwrap(), 0);
     until(count, |instances| *instances == 0);
     half.shutdown(Shutdown::Write).unwrap();
@@ -615,6 +619,6 @@ fn half_closed_connections_are_ended_and_their_instances_go() {
     let unread = registry.connect(2);
     until(count, |instances| *instances == 2);
     unread.shutdown(Shutdown::Read).unwrap();
-    // It says nothing and may live: it is there.
+    // The node cannot detect a closed read side, so the instances stay registered.
     assert_eq!(count(), 2);
 }

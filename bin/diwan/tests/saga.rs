@@ -1,4 +1,5 @@
-//! Sagas at a real node: participants over SOFARPC, HTTP as applications and operators use it, a node that is killed on the way.
+//! Tests of sagas on a real node, with SOFARPC participants, the HTTP API, and nodes that are
+//! killed during a saga.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ use crate::support::{self, Node, free_address, http};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a step throws.
+/// The exception that a failing step throws.
 #[derive(Clone, Debug, PartialEq, Eq, Hessian)]
 #[hessian(class = "com.x.StepException", throwable)]
 pub struct StepException {
@@ -33,7 +34,7 @@ impl fmt::Display for StepException {
     }
 }
 
-/// A participant that writes down what it is asked, and fails when it is told to.
+/// A participant that records its calls and can be configured to fail.
 #[diwan::service(interface = "com.x.Steps", version = "1.0")]
 pub trait Steps {
     async fn step(&self, saga: String, name: String) -> Result<String, StepException>;
@@ -45,9 +46,9 @@ struct Book(Arc<Mutex<Pages>>);
 #[derive(Default)]
 struct Pages {
     asked: Vec<String>,
-    /// How often a step fails yet.
+    /// Number of remaining failures for each step.
     failures: BTreeMap<String, u32>,
-    /// Steps that are slow.
+    /// Delay of each slow step.
     slow: BTreeMap<String, Duration>,
 }
 
@@ -207,7 +208,7 @@ fn a_saga_calls_its_participants_and_undoes_what_it_must() {
         "{done}"
     );
     assert_eq!(book.asked(), ["S1 A", "S1 B"]);
-    // The same again is the same saga.
+    // Starting the same ID again returns the existing saga.
     let again = world.start("S1", "order", 10_000);
     assert_eq!((&again["status"], book.asked().len()), (&json!("SU"), 2));
 
@@ -240,7 +241,7 @@ fn a_saga_calls_its_participants_and_undoes_what_it_must() {
 fn a_saga_that_cannot_go_on_is_listed_and_decided() {
     let root = tempfile::tempdir().unwrap();
     let (world, book) = (start(root.path()), Book::default());
-    // Nobody is there.
+    // No participant listens at this address.
     let nowhere = free_address();
     world.define("order", &nowhere);
     let said = world.start("S1", "order", 10_000);
@@ -279,7 +280,7 @@ fn a_saga_that_cannot_go_on_is_listed_and_decided() {
     let (_, machines, _) = diwan(&["machines"]);
     assert!(machines.contains("order"), "{machines}");
     assert_eq!(diwan(&["skip", "S9"]).0, 1);
-    // Somebody has looked after it.
+    // The participant is fixed, so the compensation can succeed.
     book.0.lock().unwrap().failures.clear();
     world.until("POST /saga/v1/sagas/S2/compensate", "", |code, _| {
         code == 200 || code == 409
@@ -290,7 +291,7 @@ fn a_saga_that_cannot_go_on_is_listed_and_decided() {
     assert!(!done["history"].as_array().unwrap().is_empty());
 }
 
-/// A saga that has left is in the archive, after a restart, too, and comes back if somebody wants to undo it after all.
+/// A finished saga stays in the archive across restarts, and can be reloaded to be compensated.
 #[test]
 fn a_saga_that_has_left_is_kept_and_can_come_back() {
     let root = tempfile::tempdir().unwrap();
@@ -315,7 +316,7 @@ fn a_saga_that_has_left_is_kept_and_can_come_back() {
         world.node.start_again();
         world.node.until_ready();
     }
-    // The log brings it back until it leaves again.
+    // Replaying the log restores the saga until it is archived again.
     world.until("GET /saga/v1/sagas", "", |_, said| said["living"] == 0);
     let decide = |operation: &str| {
         let request = format!("POST /saga/v1/sagas/{operation}");
@@ -355,7 +356,7 @@ fn a_saga_survives_its_node() {
         assert!(began.elapsed() < WAIT_TIMEOUT);
         std::thread::sleep(Duration::from_millis(5));
     }
-    // It is killed while its call is on its way; the call is made again.
+    // Kill the node while a call is in flight. The call is repeated after the restart.
     world.node.kill();
     world.node.start_again();
     let done = world.until("GET /saga/v1/sagas/S1", "", |_, said| {
@@ -365,7 +366,8 @@ fn a_saga_survives_its_node() {
     assert_eq!(book.asked(), ["S1 A", "S1 A", "S1 B"]);
 }
 
-/// Each log has some of the sagas, they survive their node, and nobody can start them again in another log.
+/// Sagas are sharded over the logs and survive a restart. A saga cannot be started again in another
+/// log.
 #[test]
 fn sagas_are_spread_over_logs() {
     let root = tempfile::tempdir().unwrap();
@@ -432,7 +434,7 @@ fn sagas_are_spread_over_logs() {
         assert!(applied > 8, "{group}: {applied}");
     }
 
-    // The number of logs is what it was when the first saga came.
+    // The number of logs cannot change once a saga has started.
     let (code, _) = world.node.end("-TERM");
     assert_eq!(code, Some(0));
     for logs in [1, 4] {
@@ -441,7 +443,8 @@ fn sagas_are_spread_over_logs() {
     }
 }
 
-/// A participant that has too much to do has refused nothing: it is asked again, and given fewer calls at once.
+/// A busy response is not a failure. The node retries the call and lowers its concurrency for that
+/// participant.
 #[test]
 fn a_busy_participant_fails_no_saga() {
     let root = tempfile::tempdir().unwrap();
@@ -458,7 +461,7 @@ fn a_busy_participant_fails_no_saga() {
         .start()
         .unwrap();
     world.define("order", &server.local_addr().to_string());
-    // From many sides: a busy machine starts too few one after the other.
+    // Start the sagas from many threads, because one thread is too slow on a busy host.
     std::thread::scope(|scope| {
         for tens in 0..20 {
             let world = &world;
@@ -485,7 +488,8 @@ fn a_busy_participant_fails_no_saga() {
     assert!(busy.is_some_and(|it| !it.ends_with(" 0")), "{metrics}");
 }
 
-/// Whichever node is asked knows the saga that it has started, though it may hear of it later than the one that leads.
+/// A node can return a saga that was started through it, even if it applies the start later than
+/// the leader.
 #[test]
 fn every_node_starts_sagas() {
     let root = tempfile::tempdir().unwrap();
@@ -495,7 +499,7 @@ fn every_node_starts_sagas() {
         .each_ref()
         .map(|id| start_one(root.path(), id, &peers, "keep_ended_ms = 0\n"));
     let book = Book::default();
-    // No entry follows soon that would tell the others of the start.
+    // Slow down the first step, so that no following entry informs the followers of the commit.
     let slow = ("A".to_owned(), Duration::from_millis(20));
     book.0.lock().unwrap().slow.extend([slow]);
     let server = participant(&book);
@@ -511,7 +515,8 @@ fn every_node_starts_sagas() {
     }
 }
 
-/// Two of three nodes freeze at once, one of them perhaps the leader: nothing is believed started that is not, and all goes on when they thaw.
+/// Two of three nodes, possibly including the leader, are paused together. No start is acknowledged
+/// without a majority, and all sagas continue once the nodes resume.
 #[test]
 fn sagas_go_on_after_two_nodes_froze_at_once() {
     let root = tempfile::tempdir().unwrap();
@@ -550,7 +555,7 @@ fn sagas_go_on_after_two_nodes_froze_at_once() {
     });
     let began = Instant::now();
     let said = start(&worlds[2], "late");
-    // A majority has it, or it was refused.
+    // The start is either rejected or acknowledged only after a majority is back.
     let is_started = said.is_some_and(|(code, _)| code == 200);
     assert!(
         !is_started || began.elapsed() > Duration::from_secs(1),
@@ -569,7 +574,7 @@ fn sagas_go_on_after_two_nodes_froze_at_once() {
     }
 }
 
-/// Machines name the beans that their application had.
+/// Saga definitions from Seata refer to services by their Spring bean names.
 #[test]
 fn a_bean_s_name_finds_its_service() {
     let root = tempfile::tempdir().unwrap();
@@ -647,13 +652,13 @@ fn a_port_with_users_wants_a_name_and_its_password() {
         "{code} {said}"
     );
     assert_eq!(ask("Authorization: Basic YW5uOndyb25n\r\n").0, 401);
-    // ann:open sesame
+    // Base64 of `ann:open sesame`.
     assert_eq!(ask("Authorization: Basic YW5uOm9wZW4gc2VzYW1l\r\n").0, 200);
-    // The operator's commands come by way of the administration, which is on this machine only.
+    // Operator commands need no login, because they use the admin API on the loopback interface.
     assert_eq!(world.node.http("GET /saga/v1/sagas", "").0, 200);
 }
 
-/// A machine as its author wrote it for Seata: comments, and names without quotation marks.
+/// Seata accepts definitions with comments and unquoted keys.
 #[test]
 fn a_machine_with_comments_is_defined_and_runs() {
     let root = tempfile::tempdir().unwrap();
@@ -680,7 +685,7 @@ fn types_are_read_from_an_application_s_jar() {
         command.args(["saga", "types"]).args(arguments);
         support::said(command.output().unwrap())
     };
-    // As Spring Boot packs it: the facade is a jar within.
+    // In this Spring Boot archive, the facade is a nested jar.
     let jar = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/shop.jar");
     let (code, out, err) = types(&[jar]);
     assert_eq!(code, 0, "{err}");
@@ -726,7 +731,7 @@ fn types_are_read_from_an_application_s_jar() {
     assert!(refused > 40, "{refused}");
 }
 
-/// What a node says that ends because its sagas are spread over another number of logs.
+/// Starts a node with a different `saga.logs` setting, and returns the error with which it exits.
 fn start_refused(root: &Path, logs: usize) -> String {
     let config = root.join("diwan.toml");
     let text = format!("[saga]\nlisten = \"{}\"\nlogs = {logs}\n", free_address());

@@ -1,4 +1,4 @@
-//! `diwan server` and `diwan raft` as an operator uses them: real processes, sockets and signals.
+//! Tests of `diwan server` and `diwan raft` with real processes, sockets and signals.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::fs;
@@ -13,7 +13,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
 use crate::support::{Node, diwan, free_address, http, said};
 
-/// The one of `nodes` that leads.
+/// Returns the leader among `nodes`.
 fn leader(nodes: &[Node]) -> &Node {
     let named = nodes[0].until("GET /raft/system", |(_, body)| {
         !body.contains("\"leader\":null")
@@ -28,7 +28,7 @@ fn leader(nodes: &[Node]) -> &Node {
     leader
 }
 
-/// Writes a register by way of a node that leads.
+/// Writes a register through `node`, which must be the leader.
 fn put(node: &Node, key: &str, value: &str) {
     let (code, body) = node.http(&format!("PUT /meta/{key}"), value);
     assert!(
@@ -37,7 +37,7 @@ fn put(node: &Node, key: &str, value: &str) {
     );
 }
 
-/// A node that is no registry: those have ports that all nodes share.
+/// Starts a node without the roles whose default ports would conflict between nodes.
 fn start(root: &Path, id: &str, more: &[&str]) -> Node {
     let more: Vec<&str> = more
         .iter()
@@ -58,7 +58,7 @@ fn three_nodes_do_what_an_operator_asks() {
         .collect();
     nodes.iter().for_each(Node::until_ready);
 
-    // Whoever leads writes, everybody reads.
+    // Only the leader accepts writes. Every node serves reads.
     let first = leader(&nodes).id.clone();
     let follower = nodes.iter().find(|node| node.id != first).unwrap();
     put(leader(&nodes), "owner", "Ann");
@@ -70,7 +70,7 @@ fn three_nodes_do_what_an_operator_asks() {
         "{code} {why}"
     );
 
-    // The group, from one node and from all.
+    // Show the group's status from one node and from all nodes.
     let admins: Vec<&str> = nodes.iter().map(|node| node.admin.as_str()).collect();
     let status = nodes[0].raft(&["status", "--admin", &admins.join(",")]);
     assert!(status.contains(&format!("leader {first}")), "{status}");
@@ -79,7 +79,7 @@ fn three_nodes_do_what_an_operator_asks() {
     let listed = follower.raft(&["peers", "--alive"]);
     assert_eq!(listed.matches("yes").count(), 3, "{listed}");
 
-    // Leadership goes where it is sent.
+    // Transfer the leadership.
     assert_eq!(
         nodes[0].raft(&["transfer-leader", &follower.id]),
         format!("leader: {first} -> {}\n", follower.id)
@@ -98,7 +98,7 @@ fn three_nodes_do_what_an_operator_asks() {
     let (_, body) = leader(&nodes).http("GET /raft/system", "");
     assert!(body.contains("\"taken\":1"), "{body}");
 
-    // Two more nodes: one votes at once, one listens first.
+    // Add two nodes: one as a voter, and one as a learner that is promoted later.
     for id in &ids[3..] {
         nodes.push(start(root.path(), id, &["--join"]));
     }
@@ -134,7 +134,8 @@ fn three_nodes_do_what_an_operator_asks() {
     );
     assert!(nodes[0].raft(&["learners", "list"]).contains("no learners"));
 
-    // Members are asked directly, as JRaft's would be; the leader leaves, and the rest is told in one step.
+    // Contact the members directly, as with JRaft. Remove the leader, and then change the remaining
+    // members in one step.
     let leaving = leader(&nodes).id.clone();
     let asked: Vec<&str> = ids
         .iter()
@@ -151,7 +152,7 @@ fn three_nodes_do_what_an_operator_asks() {
     nodes.truncate(3);
     nodes.iter().for_each(Node::until_ready);
 
-    // The same over HTTP.
+    // Change the members over HTTP.
     let at = leader(&nodes);
     let other = nodes.iter().find(|node| node.id != at.id).unwrap();
     let (code, body) = at.http(
@@ -195,7 +196,7 @@ fn three_nodes_do_what_an_operator_asks() {
         403
     );
 
-    // What is counted.
+    // Check the metrics.
     let (_, metrics) = at.http("GET /metrics", "");
     for line in [
         "diwan_raft_role{group=\"system\",role=\"leader\"} 1\n",
@@ -211,7 +212,7 @@ fn three_nodes_do_what_an_operator_asks() {
         assert!(metrics.contains(line), "{line} is missing in\n{metrics}");
     }
 
-    // A leader that stops hands on, and comes back to the same cluster.
+    // A leader transfers its leadership when it shuts down, and rejoins the same cluster.
     let place = nodes
         .iter()
         .position(|node| node.id == leader(&nodes).id)
@@ -230,7 +231,7 @@ fn three_nodes_do_what_an_operator_asks() {
     back.until_ready();
     assert_eq!(back.http("GET /meta/owner", ""), (200, "Cid".into()));
 
-    // The majority is lost for good: the survivor is told so, and goes on alone.
+    // After the permanent loss of the majority, `reset-peers` lets the survivor continue alone.
     drop(nodes);
     let (code, _, why) = back.try_raft(&["reset-peers", &id, "--at", &id]);
     assert!(code == 1 && why.contains("--accept-loss"), "{code} {why}");
@@ -298,7 +299,8 @@ fn nodes_with_a_token_and_certificates_take_nobody_else() {
         .collect();
     nodes.iter().for_each(Node::until_ready);
     assert_eq!(leader(&nodes).http("PUT /meta/owner", "Ann").0, 200);
-    // The administration is on loopback and needs neither; members asked directly need both.
+    // The admin API on loopback needs neither TLS nor the token. Direct requests to members need
+    // both.
     assert!(nodes[0].raft(&["status"]).contains("leader"));
     let listed = nodes[0].raft(&["peers", "--config", &config]);
     assert_eq!(listed.matches("voter").count(), 2, "{listed}");
@@ -411,7 +413,7 @@ fn a_directory_that_is_not_this_nodes_is_refused() {
     let node = start(root.path(), &id, &[]);
     node.until_ready();
     expect(&id, &data, 3, "is used by another process");
-    // The port is taken, too: the directory is not touched for it.
+    // If the port is in use, the node exits before it touches the data directory.
     expect(&id, &root.path().join("another"), 8, "in use");
     drop(node);
     expect(
@@ -525,7 +527,7 @@ fn damaged_data_are_refused_and_the_place_is_named() {
     flip(&snapshot, 3);
     expect("data has checksum");
     flip(&snapshot, 3);
-    // The log begins after the snapshot: without it there is nothing to begin with.
+    // The log starts after the snapshot, so the node cannot start without the snapshot.
     let set_aside = root.path().join("set aside");
     fs::rename(&snapshots, &set_aside).unwrap();
     expect("group system");
@@ -566,7 +568,7 @@ fn a_node_outlives_whoever_reads_its_log() {
         assert!(began.elapsed() < Duration::from_secs(20));
         std::thread::sleep(Duration::from_millis(20));
     }
-    // It says that it stops, to nobody.
+    // The node logs its shutdown although its output has no reader.
     crate::support::send_signal(child.id(), "-TERM");
     assert_eq!(child.wait().unwrap().code(), Some(0));
     assert!(root.path().join("diwan-data/node").exists());
@@ -588,7 +590,7 @@ fn a_command_whose_output_nobody_reads_ends_well() {
 #[test]
 fn a_role_whose_default_port_is_taken_stays_off_and_one_that_was_set_ends_the_start() {
     let root = tempfile::tempdir().unwrap();
-    // Whoever has it: it is taken.
+    // The bind may fail, but then the port is in use anyway.
     let _other = TcpListener::bind("127.0.0.1:8091");
     let node = Node::start(
         root.path(),
@@ -649,7 +651,7 @@ fn a_clean_start_and_restart_have_no_warning() {
     for _ in 0..2 {
         let node = Node::start(root.path(), &id, &["--config", config.to_str().unwrap()]);
         node.until_ready();
-        // The registry is the last role to begin.
+        // The registry is the last role to start.
         let began = Instant::now();
         while http(&session, "GET /health/check", "", "").is_none() {
             assert!(began.elapsed() < Duration::from_secs(20));
@@ -657,7 +659,7 @@ fn a_clean_start_and_restart_have_no_warning() {
         }
         let (code, log) = node.end("-TERM");
         assert!(code == Some(0) && !log.contains("WARN"), "{log}");
-        // So long nobody leads, and that is no wall clock off the log's time.
+        // This period without a leader must not be reported as clock skew.
         std::thread::sleep(Duration::from_millis(1_200));
     }
 }

@@ -1,4 +1,4 @@
-//! What a node finds when it is started: a service manager, settings, a disk that takes nothing.
+//! Tests of node startup: systemd integration, settings, and a disk that cannot be written.
 
 use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Stdio};
@@ -11,7 +11,7 @@ use crate::whole_node::free_host;
 fn systemd_names_the_folder_and_is_told_when_the_node_is_ready() {
     let root = tempfile::tempdir().unwrap();
     let (socket, state) = (root.path().join("notify"), root.path().join("state"));
-    // As on a new volume.
+    // A new volume contains `lost+found`.
     std::fs::create_dir_all(state.join("lost+found")).unwrap();
     let systemd = UnixDatagram::bind(&socket).unwrap();
     systemd

@@ -1,5 +1,5 @@
-//! The `[security]` table on every port of a real node: TLS, client certificates, reload, allow
-//! lists, strict mode and `diwan security check`.
+//! Tests of the `[security]` table on every port of a real node: TLS, client certificates, reload,
+//! allow lists, strict mode and `diwan security check`.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,4 +1,5 @@
-//! Distributed transactions as a resource manager and an operator see them: a real node, Seata's frames, HTTP and the command line.
+//! Tests of distributed transactions on a real node, through Seata's protocol, HTTP and the command
+//! line.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::fs;
@@ -51,7 +52,7 @@ impl Client {
         self.stream.write_all(&frame).unwrap();
     }
 
-    /// The next frame; None once the connection has ended.
+    /// Reads the next frame. Returns `None` if the connection was closed.
     pub fn receive(&mut self) -> Option<(Kind, i32, Message)> {
         loop {
             if let Decoded::Frame { frame, bytes } = decode(&self.input, FRAME_BYTES_MAX).unwrap() {
@@ -218,7 +219,7 @@ fn an_operator_sees_and_decides_what_nobody_finishes() {
         (&2.into(), &id.clone().into())
     );
     assert_eq!(world.run(&["retry", &id]).0, 1, "it is not decided yet");
-    // Its resource manager is nowhere.
+    // No resource manager is connected for the branch.
     let answer = client.ask(&Message::GlobalRollback(xid(&id)));
     assert_eq!(
         answer,
@@ -376,7 +377,7 @@ fn who_comes_back_is_told_at_once_also_after_the_node_was_killed() {
         "{told:?}"
     );
     assert_eq!(kind, Kind::Request);
-    // It is killed between its decision and the branch's answer.
+    // Kill the coordinator between its decision and the branch's response.
     world.node.kill();
     assert!(client.receive().is_none());
     world.node.start_again();
@@ -398,7 +399,7 @@ fn who_comes_back_is_told_at_once_also_after_the_node_was_killed() {
     };
     client.send(Kind::Response, number, &Message::BranchCommitResult(ended));
     world.until(&["list"], |said| said == "no transactions\n");
-    // What is not on the archive's disk yet comes from the log.
+    // Archive records that were not yet durable are recovered from the log.
     for _ in 0..2 {
         let archived = world.until(&["show", &id], |said| said.contains("lasted"));
         assert!(
@@ -410,7 +411,7 @@ fn who_comes_back_is_told_at_once_also_after_the_node_was_killed() {
     }
 }
 
-/// Whatever a client sends, the others are served.
+/// Invalid input from one client does not affect other clients.
 #[test]
 fn clients_that_talk_nonsense_disturb_nobody() {
     let root = tempfile::tempdir().unwrap();
@@ -419,7 +420,8 @@ fn clients_that_talk_nonsense_disturb_nobody() {
     client.identify("inventory");
     let id = client.begin("t");
     let mut liar = Client::connect(&world.listen);
-    // Answers to nothing, requests that are none, a message of another kind, an empty merge.
+    // Send an unsolicited response, a response as a request, an unknown message type and an empty
+    // merged request.
     let ended = |branch_id| BranchEnded {
         outcome: Outcome::SUCCESS,
         xid: id.clone(),
@@ -447,7 +449,7 @@ fn clients_that_talk_nonsense_disturb_nobody() {
         unknown,
         Message::GlobalCommitResult(Outcome::SUCCESS, GlobalStatus::Finished)
     );
-    // What is no frame ends the connection.
+    // Bytes that are not a Seata frame close the connection.
     liar.stream.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
     assert!(liar.receive().is_none());
     let answer = client.ask(&Message::GlobalCommit(xid(&id)));

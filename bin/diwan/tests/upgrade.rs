@@ -1,4 +1,4 @@
-//! A rolling upgrade under load, from the release whose binary is in `RELEASED_DIWAN`.
+//! Tests a rolling upgrade under load, from the release whose binary is in `RELEASED_DIWAN`.
 
 use std::collections::BTreeSet;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! A node with all its roles on their default ports, at an address of its own.
+//! Helpers for a node that runs all roles on their default ports, at its own loopback address.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,8 @@ use crate::support::{diwan, http, said};
 
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An address of loopback that no other test has: its node has all default ports there.
+/// Returns a loopback address that no other test uses, so that a node can bind all default ports
+/// there.
 pub(crate) fn free_host() -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let number = std::process::id() * 16 + NEXT.fetch_add(1, Relaxed);
@@ -42,7 +43,7 @@ impl Server {
         Self::start_by(diwan(), data, host, more)
     }
 
-    /// `program` is the program, or what runs it.
+    /// Starts a node with `program`, which is `diwan` or a wrapper that runs it.
     pub(crate) fn start_by(mut program: Command, data: &Path, host: &str, more: &[&str]) -> Self {
         let log = data.with_extension(format!("{host}.log"));
         let child = program
@@ -123,12 +124,12 @@ impl Server {
         }
     }
 
-    /// Asks until the answer, whatever its code, has this text in it.
+    /// Repeats a request until the response body contains `text`, regardless of the status code.
     pub(crate) fn until_says(&self, request: &str, text: &str) -> String {
         self.until_answer(request, "", |_, answer| answer.contains(text))
     }
 
-    /// All roles answer.
+    /// Waits until all roles respond.
     pub(crate) fn until_ready(&self) {
         self.until("GET /readyz", "");
         for role in [

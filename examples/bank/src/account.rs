@@ -1,4 +1,4 @@
-//! The account service: keeps the balances of a range of accounts and offers them by RPC.
+//! The account service, which stores the balances of a range of accounts and serves them over RPC.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -17,41 +17,41 @@ use crate::lifeline::end_with_parent;
 use crate::shard::{Shard, registry};
 use crate::tcc::participant;
 
-/// An account as it travels.
+/// An account, as returned over RPC.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hessian)]
 #[hessian(class = "com.diwan.bank.AccountView")]
 pub struct AccountView {
-    /// Its name.
+    /// Account name, such as `A0042`.
     pub account: String,
-    /// All of its money, the held part included, in cents.
+    /// Balance in cents, including the held amount.
     pub balance_cents: i64,
-    /// What is set aside for transfers under way, in cents.
+    /// Amount reserved for transfers in progress, in cents.
     pub held_cents: i64,
 }
 
-/// One side of a transfer as it travels.
+/// One side of a transfer, as returned over RPC.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hessian)]
 #[hessian(class = "com.diwan.bank.EntryView")]
 pub struct EntryView {
-    /// Transfer.
+    /// Transfer ID.
     pub transfer: String,
-    /// Account.
+    /// Account name.
     pub account: String,
-    /// Whether money left the account.
+    /// True for a debit, false for a credit.
     pub debit: bool,
     /// Amount in cents.
     pub cents: i64,
 }
 
-/// Why a step was refused; it has changed nothing.
+/// The exception for a rejected step. A rejected step changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Hessian)]
 #[hessian(class = "com.diwan.bank.AccountException", throwable)]
 pub struct AccountException {
-    /// For people.
+    /// Human-readable description.
     #[hessian(message)]
     pub message: String,
-    /// For programs: `NO_SUCH_ACCOUNT`, `INSUFFICIENT_FUNDS`, `CONFLICT`, `CANCELLED`, `UNDER_WAY`, `BOOKED`, `REFUSED`, `AMOUNT`,
-    /// `COORDINATOR` or `STORE`.
+    /// Machine-readable code: `NO_SUCH_ACCOUNT`, `INSUFFICIENT_FUNDS`, `CONFLICT`, `CANCELLED`,
+    /// `UNDER_WAY`, `BOOKED`, `REFUSED`, `AMOUNT`, `COORDINATOR` or `STORE`.
     pub code: String,
 }
 
@@ -81,42 +81,45 @@ impl From<LedgerError> for AccountException {
     }
 }
 
-/// Balances, holds, and the two sides of a transfer. Every change is named by its transfer and can be repeated
-/// without further effect; its answer means that it is on stable storage.
+/// The RPC interface for balances, holds, debits and credits.
+///
+/// Every change is idempotent, with the transfer ID as its key. A method returns only after its
+/// change is durable.
 #[diwan::service(interface = "com.diwan.bank.Accounts", version = "1.0")]
 pub trait Accounts {
-    /// One account.
+    /// Returns an account.
     async fn view(&self, account: String) -> Result<AccountView, AccountException>;
-    /// Whether an account is here, which each transfer asks first.
+    /// Checks that an account exists. Every saga calls this first.
     async fn find(&self, account: String) -> Result<(), AccountException>;
-    /// Sets money aside for a transfer, if there is enough.
+    /// Reserves money for a transfer, if enough is available.
     async fn hold(
         &self,
         transfer: String,
         account: String,
         cents: i64,
     ) -> Result<(), AccountException>;
-    /// Gives back what was set aside for a transfer.
+    /// Releases the money that was reserved for a transfer.
     async fn release(&self, transfer: String) -> Result<(), AccountException>;
-    /// Takes money out; uses up the transfer's hold.
+    /// Debits an account and consumes the transfer's hold.
     async fn debit(
         &self,
         transfer: String,
         account: String,
         cents: i64,
     ) -> Result<(), AccountException>;
-    /// Takes a transfer's debit back, or sees to it that it does not come any more.
+    /// Reverses a transfer's debit. If the debit has not arrived yet, it will be rejected.
     async fn cancel(&self, transfer: String) -> Result<(), AccountException>;
-    /// Puts money in.
+    /// Credits an account.
     async fn credit(
         &self,
         transfer: String,
         account: String,
         cents: i64,
     ) -> Result<(), AccountException>;
-    /// All accounts of this instance. Not async: a long read must not hold up the others.
+    /// Returns all accounts of this instance. The method is blocking, so that this long read does
+    /// not delay other calls.
     fn all(&self) -> Result<Vec<AccountView>, AccountException>;
-    /// Applied sides in the order of their transfers, behind the side given.
+    /// Returns up to `limit` ledger entries that follow `after`, ordered by transfer ID.
     fn entries(
         &self,
         after: Option<EntryView>,
@@ -195,7 +198,7 @@ impl Accounts for AccountService {
         let booked = self.book(transfer.clone(), Side::Debit, account, cents);
         match booked.await {
             Err(refused) if refused.code == "INSUFFICIENT_FUNDS" => {
-                // It stands: an earlier attempt that comes later is refused, too.
+                // Make the rejection final, so that a delayed earlier attempt is also rejected.
                 self.ledger.apply(Step::Cancel { transfer }).await?;
                 Err(refused)
             }
@@ -246,39 +249,41 @@ impl Accounts for AccountService {
     }
 }
 
-/// How an account service runs.
+/// Options of the account service.
 #[derive(Args, Clone, Debug)]
 pub struct AccountOptions {
-    /// Where to listen, port 0 for any.
+    /// Address to listen on. Port 0 selects a free port.
     #[arg(long, default_value = "127.0.0.1:0")]
     pub addr: String,
-    /// File of the store; made if it is not there.
+    /// Database file. It is created if it is missing.
     #[arg(long)]
     pub store: PathBuf,
-    /// The accounts kept here, for example 0..500.
+    /// Range of accounts that this service stores, such as 0..500.
     #[arg(long)]
     pub accounts: Shard,
-    /// Where to publish the service: a registry's address for questions, such as 127.0.0.1:9603.
+    /// HTTP address of the registry in which to publish the service, such as 127.0.0.1:9603.
     #[arg(long, required = true)]
     pub registry: Vec<String>,
     /// Opening balance of accounts that the store does not have yet, in cents.
     #[arg(long, default_value_t = 1_000_000)]
     pub opening_cents: i64,
-    /// Take part in transactions of this coordinator, such as 127.0.0.1:8091.
+    /// Address of a transaction coordinator, such as 127.0.0.1:8091. Enables TCC branches.
     #[arg(long)]
     pub coordinator: Vec<String>,
-    /// Tell this node what limits and breakers do, and take its rules: its command centre, such as 127.0.0.1:8719.
+    /// Command port of a node that supplies flow rules and collects statistics, such as
+    /// 127.0.0.1:8719.
     #[arg(long)]
     pub guard: Option<SocketAddr>,
-    /// End when standard input is closed.
+    /// Exit when standard input is closed.
     #[arg(long)]
     pub lifeline: bool,
 }
 
-/// How many balances a service tells in a second.
+/// Maximum number of balance reads per second.
 pub(crate) const VIEWS_A_SECOND: u32 = 100;
 
-/// Who asks too much for balances, or only for accounts that are not there, is refused before anything is read. Transfers have no limit.
+/// Installs a rate limit and a circuit breaker for balance reads. The breaker opens if most reads
+/// fail. Transfers are not limited.
 fn guard(node: Option<SocketAddr>) -> Result<(), Box<dyn std::error::Error>> {
     let view = "com.diwan.bank.Accounts#view(java.lang.String)";
     let rules = format!(
@@ -293,11 +298,12 @@ fn guard(node: Option<SocketAddr>) -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Runs an account service until it is told to stop by SIGINT or SIGTERM, or its lifeline breaks. Prints
-/// `listening on ADDR` when it serves; the registry shows it as soon as it is there.
+/// Runs an account service until it receives SIGINT or SIGTERM, or until standard input closes with
+/// `--lifeline`. Prints `listening on ADDR` when it is ready. Its registration may complete later.
 ///
 /// # Errors
-/// When the store or the port cannot be had.
+///
+/// Fails if the store cannot be opened or the port cannot be bound.
 pub fn run(options: &AccountOptions) -> Result<(), Box<dyn std::error::Error>> {
     if options.lifeline {
         end_with_parent();

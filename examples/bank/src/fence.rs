@@ -1,4 +1,5 @@
-//! The fence of the account services' branches, in the ledger's own transactions.
+//! The TCC fence of the account services. Fence rows are written in the same database transaction
+//! as the ledger change.
 
 use std::future::{Future, ready};
 
@@ -8,11 +9,11 @@ use redb::{ReadableTable, TableDefinition, WriteTransaction};
 
 use crate::ledger::{self, Entry, LedgerError, Side, Step, store};
 
-/// What was done with each branch: transaction and branch, to status.
+/// Status of each branch, by XID and branch ID.
 pub(crate) const ROWS: TableDefinition<'_, (&str, i64), u8> = TableDefinition::new("fence");
 
-/// The row of one step. Steps share a transaction of the store with others: a step that is refused must leave no row, so that the row is
-/// written behind the business' change.
+/// The fence row of one step. Several steps share a database transaction, and a rejected step must
+/// leave no row. The row is therefore written only after the ledger change has succeeded.
 struct Row<'t> {
     transaction: &'t WriteTransaction,
     to_write: Option<FenceStatus>,
@@ -28,7 +29,7 @@ impl Row<'_> {
         let number = store(rows.get(id(key)))?.map(|row| row.value());
         let status = |number| {
             let status = FenceStatus::from_number(number);
-            status.ok_or_else(|| LedgerError::Store(format!("a fence has no status {number}")))
+            status.ok_or_else(|| LedgerError::Store(format!("invalid fence status {number}")))
         };
         number.map(status).transpose()
     }
@@ -81,7 +82,8 @@ impl FenceStore for Row<'_> {
     }
 }
 
-/// A debit is tried by setting the money aside, and a credit by looking whether the account can take it; both are booked by the commit.
+/// Applies one TCC operation behind the fence. The try of a debit reserves the money, and the try
+/// of a credit checks that the account can receive it. The commit books the entry.
 pub(crate) fn apply(
     transaction: &WriteTransaction,
     key: &FenceKey,
@@ -93,7 +95,7 @@ pub(crate) fn apply(
         to_write: None,
     };
     let transfer = entry.transfer.clone();
-    // The store's own thread: its futures are ready at once.
+    // This runs on the ledger's writer thread, and the futures are always ready.
     let entered = match block_on(enter(&mut row, key, operation)) {
         Ok(entered) => entered,
         Err(FenceError::Store(error)) => return Err(error),
@@ -188,7 +190,7 @@ mod tests {
             debit(Operation::Rollback).await,
             refused(Rejection::CommittedBefore)
         );
-        // Another transaction for the same transfer learns that it is made.
+        // Another transaction for the same transfer finds that it is already booked.
         let again = ledger
             .apply(step(2, Operation::Try, Side::Debit, 300))
             .await;
@@ -215,7 +217,7 @@ mod tests {
         assert_eq!(debit(1, Operation::Try).await, Ok(()));
         let second = debit(2, Operation::Try).await;
         assert_eq!(second, Err(LedgerError::UnderWay("t1".into())));
-        // It was not tried, so there is nothing to be given back.
+        // The try of this branch failed, so its rollback releases nothing.
         assert_eq!(debit(2, Operation::Rollback).await, Ok(()));
         assert_eq!(amounts(&ledger), (1000, 300));
         assert_eq!(debit(1, Operation::Rollback).await, Ok(()));
@@ -223,7 +225,7 @@ mod tests {
         assert_eq!(debit(3, Operation::Try).await, Ok(()));
     }
 
-    /// It shares a transaction of the store with the steps around it.
+    /// A rejected try shares its database transaction with other steps.
     #[tokio::test]
     async fn a_try_that_is_refused_leaves_no_row() {
         let (_folder, ledger) = open();

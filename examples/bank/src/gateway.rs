@@ -1,4 +1,5 @@
-//! The gateway: takes transfers over HTTP and has them made by sagas, or makes them as transactions; looks accounts up by RPC.
+//! The gateway, which accepts transfers over HTTP and runs them as sagas or TCC transactions. It
+//! also looks up accounts over RPC.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,7 +28,8 @@ use crate::transfers_file::Transfer;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TransferRequest {
-    /// Chosen by the caller; the same id again is the same transfer.
+    /// Transfer ID, chosen by the caller. Repeating a request with the same ID does not repeat the
+    /// transfer.
     pub id: String,
     /// Account that pays.
     pub from: String,
@@ -37,61 +39,64 @@ pub struct TransferRequest {
     pub amount: String,
 }
 
-/// Answer to `POST /transfers`.
+/// Response to `POST /transfers`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TransferAnswer {
     /// `done`, `rejected` or `unknown`.
     pub status: String,
-    /// Why not done.
+    /// The reason, if the status is not `done`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// Answer to `GET /accounts/{id}`.
+/// Response to `GET /accounts/{id}`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct AccountAnswer {
-    /// Its name.
+    /// Account name.
     pub account: String,
-    /// All of its money.
+    /// Balance, including the held amount.
     pub balance: String,
-    /// What is set aside for transfers under way.
+    /// Amount reserved for transfers in progress.
     pub held: String,
 }
 
-/// How a gateway runs.
+/// Options of the gateway.
 #[derive(Args, Clone, Debug)]
 pub struct GatewayOptions {
-    /// Where to listen for HTTP, port 0 for any.
+    /// HTTP address to listen on. Port 0 selects a free port.
     #[arg(long, default_value = "127.0.0.1:0")]
     pub addr: String,
-    /// Accounts that are kept together, for example 0..500; once for each account service.
+    /// Account range of one account service, such as 0..500. Repeat it for each service.
     #[arg(long, required = true)]
     pub accounts: Vec<Shard>,
-    /// Where the account services are found: a registry's address for questions, such as 127.0.0.1:9603.
+    /// HTTP address of the registry that lists the account services, such as 127.0.0.1:9603.
     #[arg(long, required = true)]
     pub registry: Vec<String>,
-    /// The node that runs sagas: where it takes them, such as 127.0.0.1:8792.
+    /// Address of a node's saga API, such as 127.0.0.1:8792.
     #[arg(long, required_unless_present = "coordinator")]
     pub sagas: Option<SocketAddr>,
-    /// Make transfers as transactions of this coordinator instead, such as 127.0.0.1:8091.
+    /// Run transfers as TCC transactions on this coordinator instead of as sagas, such as
+    /// 127.0.0.1:8091.
     #[arg(long, conflicts_with = "sagas")]
     pub coordinator: Vec<String>,
-    /// Call the account services through a proxy at this address, not those that the registry names.
+    /// Call the account services through the proxy at this address instead of directly.
     #[arg(long)]
     pub mesh: Option<SocketAddr>,
-    /// Where the limit for one transfer is read: a node's address for Apollo's clients, such as 127.0.0.1:8080.
+    /// Apollo port of the node that stores the transfer limit, such as 127.0.0.1:8080.
     #[arg(long)]
     pub config: Option<SocketAddr>,
-    /// Send a notice of each transfer that is done: a node's name server for messages, such as 127.0.0.1:9876.
+    /// Send a notification for each completed transfer through this name server, such as
+    /// 127.0.0.1:9876.
     #[arg(long)]
     pub notices: Option<SocketAddr>,
-    /// Tell this node what calls do, and take its limits: its command centre, such as 127.0.0.1:8719.
+    /// Command port of a node that supplies flow rules and collects statistics, such as
+    /// 127.0.0.1:8719.
     #[arg(long)]
     pub guard: Option<SocketAddr>,
     /// How long a transfer is tried before its outcome is reported as unknown, in milliseconds.
     #[arg(long, default_value_t = 10_000)]
     pub patience_ms: u64,
-    /// End when standard input is closed.
+    /// Exit when standard input is closed.
     #[arg(long)]
     pub lifeline: bool,
 }
@@ -102,14 +107,14 @@ struct Accounts {
     client: AccountsClient,
 }
 
-/// How transfers are made.
+/// The mechanism that executes transfers.
 enum Maker {
     Sagas(Sagas),
     Transactions(Transactions),
 }
 
 impl Maker {
-    /// Whether a transfer has been begun, or may have been.
+    /// Returns true if the transfer has started or may have started.
     async fn knows(&self, id: &str) -> bool {
         match self {
             Self::Sagas(sagas) => sagas.knows(id).await,
@@ -148,10 +153,11 @@ impl Gateway {
     }
 }
 
-/// Runs a gateway until it is told to stop. Prints `listening on ADDR` when it serves.
+/// Runs a gateway until it receives a stop signal. Prints `listening on ADDR` when it is ready.
 ///
 /// # Errors
-/// When the port is taken or the registry's address is malformed.
+///
+/// Fails if the port is in use or the registry's address is invalid.
 pub fn run(options: &GatewayOptions) -> Result<(), Box<dyn std::error::Error>> {
     if options.lifeline {
         end_with_parent();
@@ -231,7 +237,7 @@ async fn transfer(
     let ending = match Cents::parse_positive(&amount) {
         Err(error) => Ending::Rejected(error.to_string()),
         Ok(_) if id.is_empty() || from == to => {
-            Ending::Rejected("an id and two accounts are needed".into())
+            Ending::Rejected("a transfer needs an ID and two different accounts".into())
         }
         Ok(amount) => match (gateway.find(&from), gateway.find(&to)) {
             (Some(source), Some(target)) => {
@@ -243,10 +249,10 @@ async fn transfer(
                     amount,
                 };
                 let refusal = gateway.limit.refusal(amount);
-                // It is large: boxed, it is not moved from one function to the next.
+                // The future is large, so box it to avoid copying it between functions.
                 let made = Box::pin(gateway.maker.make(&transfer, shards, gateway.wait_max));
                 match &gateway.notices {
-                    // One that was begun under another limit is ended as it was begun.
+                    // The limit does not apply to a transfer that started under an earlier limit.
                     _ if refusal.is_some() && !gateway.maker.knows(&transfer.id).await => {
                         Ending::Rejected(refusal.unwrap_or_default())
                     }

@@ -4,16 +4,18 @@ use diwan_random::SplitMix64;
 
 use crate::money::{Cents, account_name};
 
-/// The transfers of the demonstration, as `generate(1)` makes them.
+/// The demo's built-in transfer file, as produced by `generate(1)`.
 pub const TRANSFERS_CSV: &[u8] = include_bytes!("../transfers.csv");
 
-/// Lines of the file, without its heading.
+/// Number of lines in the file, excluding the header.
 const LINES: u32 = 10_000;
-/// Accounts, numbered from 0.
+/// Number of accounts. They are numbered from 0.
 const ACCOUNTS: u32 = 1000;
 
-/// A file of transfers: accounts chosen by a Pareto distribution, so that a few are in most transfers, and 2% of
-/// lines with every kind of mistake that a real file has. The same seed gives the same bytes.
+/// Generates a transfer file. The same seed produces the same bytes.
+///
+/// Accounts follow a Pareto distribution, so a few of them appear in most transfers. 2% of the
+/// lines contain typical input errors.
 pub fn generate(seed: u64) -> Vec<u8> {
     let mut random = Random(SplitMix64::new(seed));
     let mut file = b"id,from,to,amount,currency,memo\n".to_vec();
@@ -90,7 +92,7 @@ fn spoil(
     file.extend_from_slice(text.as_bytes());
 }
 
-/// SplitMix64: small, and the same everywhere.
+/// A SplitMix64 generator, which produces the same sequence on every platform.
 struct Random(SplitMix64);
 
 impl Random {
@@ -102,8 +104,9 @@ impl Random {
         (((self.next() >> 32) * u64::from(limit)) >> 32) as u32
     }
 
-    /// An account by the Pareto distribution of shape 1.16: a fifth of the accounts is in four fifths of the
-    /// transfers. Spread over the numbers, so that both instances have popular accounts.
+    /// Picks an account from a Pareto distribution with shape 1.16, so that 20% of the accounts
+    /// appear in 80% of the transfers. Ranks are scattered over the account numbers, so that both
+    /// services have popular accounts.
     fn pareto(&mut self) -> u32 {
         let uniform = (self.next() >> 11) as f64 / (1u64 << 53) as f64;
         let rank = (1.0 - uniform).powf(-1.0 / 1.16) * 20.0 - 20.0;

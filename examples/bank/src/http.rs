@@ -69,7 +69,7 @@ impl Http {
         Ok((status, answer))
     }
 
-    /// The answer as it is.
+    /// Sends a request and returns the status and the raw body.
     pub(crate) async fn ask(
         &mut self,
         method: Method,

@@ -13,16 +13,17 @@ use diwan::tx::fence::{FenceKey, Operation, Rejection};
 use crate::fence;
 use crate::money::account_name;
 
-/// Balance and held part of each account, in cents.
+/// Balance and held amount of each account, in cents.
 const ACCOUNTS: TableDefinition<'_, &str, (i64, i64)> = TableDefinition::new("accounts");
-/// What was applied: transfer and side, to account and cents. Makes every step repeatable.
+/// Account and amount of each applied entry, by transfer ID and side. This table makes steps
+/// idempotent.
 const ENTRIES: TableDefinition<'_, (&str, u8), (&str, i64)> = TableDefinition::new("entries");
-/// Transfers whose debit was taken back, or must not come any more.
+/// IDs of the transfers whose debit was reversed or must be rejected.
 const CANCELLED: TableDefinition<'_, &str, ()> = TableDefinition::new("cancelled");
-/// Money set aside for a transfer: account and cents.
+/// Account and amount of each hold, by transfer ID.
 const HOLDS: TableDefinition<'_, &str, (&str, i64)> = TableDefinition::new("holds");
 
-/// Steps of one commit.
+/// Maximum number of steps per commit.
 const BATCH_MAX: usize = 1024;
 
 /// The side of a transfer that an entry books.
@@ -31,106 +32,108 @@ const BATCH_MAX: usize = 1024;
 pub enum Side {
     /// Money left the account.
     Debit = 0,
-    /// Money came to the account.
+    /// Money was added to the account.
     Credit = 1,
 }
 
-/// One account.
+/// The balance of one account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Balance {
-    /// Its name.
+    /// Account name.
     pub account: String,
-    /// All of its money, the held part included.
+    /// Balance in cents, including the held amount.
     pub cents: i64,
-    /// What is set aside for transfers under way.
+    /// Amount reserved for transfers in progress, in cents.
     pub held_cents: i64,
 }
 
 /// One applied side of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Transfer.
+    /// Transfer ID.
     pub transfer: String,
-    /// Side.
+    /// Whether the entry is a debit or a credit.
     pub side: Side,
-    /// Account.
+    /// Account name.
     pub account: String,
-    /// Amount.
+    /// Amount in cents.
     pub cents: i64,
 }
 
-/// A change to the ledger. Each can be repeated without further effect.
+/// An idempotent change to the ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Set money aside, if there is enough.
+    /// Reserves money, if enough is available.
     Hold {
-        /// Transfer.
+        /// Transfer ID.
         transfer: String,
-        /// Account.
+        /// Account name.
         account: String,
-        /// Amount.
+        /// Amount in cents.
         cents: i64,
     },
-    /// Give back what was set aside.
+    /// Releases a hold.
     Release {
-        /// Transfer.
+        /// Transfer ID.
         transfer: String,
     },
-    /// Book one side; a debit uses up its hold.
+    /// Books one side of a transfer. A debit consumes its hold.
     Book(Entry),
-    /// Take a transfer's debit back; if it has not come yet, it must not come any more.
+    /// Reverses a transfer's debit. If the debit has not arrived yet, it will be rejected.
     Cancel {
-        /// Transfer.
+        /// Transfer ID.
         transfer: String,
     },
-    /// One side of a transfer as a branch of a transaction: try, commit or roll back, in whatever order they come.
+    /// A try, commit or rollback of one side of a transfer. The operations may arrive in any order.
     Branch {
-        /// Which branch.
+        /// Key of the branch in the fence.
         key: FenceKey,
-        /// What is to be done with it.
+        /// The TCC operation to apply.
         operation: Operation,
-        /// The side.
+        /// The entry that the branch books.
         entry: Entry,
     },
 }
 
-/// Why a step is refused, or the ledger does not work.
+/// A rejected step or a storage failure.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum LedgerError {
-    /// The account is not kept here.
+    /// This ledger does not store the account.
     #[error("account {0} does not exist")]
     NoSuchAccount(String),
-    /// Less money than wanted that is not held.
-    #[error("account {account} has {available} available, {wanted} wanted")]
+    /// The available balance is less than the amount.
+    #[error(
+        "insufficient funds: account {account} has {available} cents available, needs {wanted}"
+    )]
     InsufficientFunds {
-        /// Account.
+        /// Account name.
         account: String,
-        /// Not held, in cents.
+        /// Balance minus the held amount, in cents.
         available: i64,
-        /// Wanted, in cents.
+        /// Requested amount, in cents.
         wanted: i64,
     },
     /// The transfer was applied before with another account or amount.
-    #[error("transfer {0} was made before with other content")]
+    #[error("transfer {0} already exists with a different account or amount")]
     Conflict(String),
-    /// The transfer's debit was taken back, or was too late.
+    /// The transfer was cancelled, so its debit is rejected.
     #[error("transfer {0} is cancelled")]
     Cancelled(String),
     /// Another transaction holds the money for the same transfer.
-    #[error("transfer {0} is under way")]
+    #[error("transfer {0} is in progress")]
     UnderWay(String),
     /// The side was booked by another transaction.
-    #[error("transfer {0} is booked")]
+    #[error("transfer {0} is already booked")]
     Booked(String),
-    /// A branch's step that must not be done.
-    #[error("a branch of transfer {transfer} is refused: {refusal}")]
+    /// The fence rejected the operation.
+    #[error("a branch of transfer {transfer} was rejected: {refusal}")]
     Refused {
-        /// Transfer.
+        /// Transfer ID.
         transfer: String,
-        /// Why.
+        /// The reason for the rejection.
         refusal: Rejection,
     },
-    /// An amount that is zero, negative, or would overflow.
+    /// The amount is zero or negative, or would overflow the balance.
     #[error("amount {0} cannot be booked")]
     Amount(i64),
     /// The store failed.
@@ -144,15 +147,15 @@ impl From<redb::Error> for LedgerError {
     }
 }
 
-/// Turns any of redb's error types into one.
+/// Converts any of redb's error types to a `LedgerError`.
 pub(crate) fn store<T, E: Into<redb::Error>>(result: Result<T, E>) -> Result<T, LedgerError> {
     result.map_err(|error| LedgerError::Store(error.into().to_string()))
 }
 
 type Done = oneshot::Sender<Result<(), LedgerError>>;
 
-/// Balances in an embedded store. A step is answered when it is on stable storage; steps that come while a commit is
-/// under way share the next one.
+/// Account balances in an embedded database. A step completes once it is durable. Steps that arrive
+/// during a commit share the next commit.
 #[derive(Clone)]
 pub struct Ledger {
     database: Arc<Database>,
@@ -160,10 +163,12 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Opens or makes the store at `path`; accounts of the range that it does not have get the opening balance.
+    /// Opens or creates the store at `path`. Missing accounts in the range are created with the
+    /// opening balance.
     ///
     /// # Errors
-    /// When the store cannot be opened or written.
+    ///
+    /// Fails if the store cannot be opened or written.
     pub fn open(
         path: &Path,
         accounts: Range<u32>,
@@ -198,7 +203,8 @@ impl Ledger {
     /// Applies a step and waits until it is durable.
     ///
     /// # Errors
-    /// Why it is refused. Nothing has changed then.
+    ///
+    /// Fails if the step is rejected, in which case nothing has changed.
     pub async fn apply(&self, step: Step) -> Result<(), LedgerError> {
         let (done, applied) = oneshot::channel();
         let stopped = || LedgerError::Store("the ledger has stopped".into());
@@ -206,10 +212,11 @@ impl Ledger {
         applied.await.map_err(|_| stopped())?
     }
 
-    /// One account.
+    /// Returns the balance of an account.
     ///
     /// # Errors
-    /// When it is not kept here or the store fails.
+    ///
+    /// Fails if this ledger does not store the account, or if the store fails.
     pub fn balance(&self, account: &str) -> Result<Balance, LedgerError> {
         let read = store(self.database.begin_read())?;
         let table = store(read.open_table(ACCOUNTS))?;
@@ -226,10 +233,11 @@ impl Ledger {
         }
     }
 
-    /// All accounts.
+    /// Returns the balances of all accounts.
     ///
     /// # Errors
-    /// When the store fails.
+    ///
+    /// Fails if the store cannot be read.
     pub fn balances(&self) -> Result<Vec<Balance>, LedgerError> {
         let read = store(self.database.begin_read())?;
         let table = store(read.open_table(ACCOUNTS))?;
@@ -246,10 +254,11 @@ impl Ledger {
             .collect()
     }
 
-    /// Applied sides behind `(transfer, side)` in their order, at most `limit`.
+    /// Returns up to `limit` entries that follow `after`, ordered by transfer ID and side.
     ///
     /// # Errors
-    /// When the store fails.
+    ///
+    /// Fails if the store cannot be read.
     pub fn entries(
         &self,
         after: Option<(&str, Side)>,
@@ -275,7 +284,7 @@ impl Ledger {
     }
 }
 
-/// The writer: group commit, one batch after the other.
+/// Runs the writer thread, which commits the queued steps in batches.
 fn write(database: &Database, steps: &mpsc::Receiver<(Step, Done)>) {
     while let Ok(first) = steps.recv() {
         let batch: Vec<_> = std::iter::once(first)
@@ -288,8 +297,9 @@ fn write(database: &Database, steps: &mpsc::Receiver<(Step, Done)>) {
                 }
             }
             Err(error) => {
-                // Whether the batch is on disk is unknown: nobody may be told anything, and nothing may follow.
-                eprintln!("account: the ledger cannot be written: {error}");
+                // The batch may or may not be on disk, so it is unsafe to respond or to apply
+                // further steps.
+                eprintln!("account: cannot write the ledger: {error}");
                 std::process::exit(1);
             }
         }
@@ -312,7 +322,7 @@ fn commit(
     Ok(results)
 }
 
-/// Applies one step, or changes nothing and says why.
+/// Applies one step. If the step is rejected, nothing changes.
 pub(crate) fn apply(transaction: &WriteTransaction, step: &Step) -> Result<(), LedgerError> {
     let mut accounts = store(transaction.open_table(ACCOUNTS))?;
     let mut entries = store(transaction.open_table(ENTRIES))?;
@@ -324,7 +334,8 @@ pub(crate) fn apply(transaction: &WriteTransaction, step: &Step) -> Result<(), L
             operation,
             entry,
         } => {
-            // It comes back with the step that it is made of, and a table is open once at a time.
+            // The fence calls this function again, and redb allows a table to be open only once at
+            // a time.
             drop((accounts, entries, holds, cancelled));
             return fence::apply(transaction, key, *operation, entry);
         }
@@ -346,7 +357,7 @@ pub(crate) fn apply(transaction: &WriteTransaction, step: &Step) -> Result<(), L
             cents,
         } => {
             let repeated = match store(entries.get((transfer.as_str(), Side::Debit as u8)))? {
-                // The debit that the hold was for is done.
+                // The debit is already booked, so the hold was consumed.
                 Some(entry) => Some(entry.value() == (account.as_str(), *cents)),
                 None => store(holds.get(transfer.as_str()))?
                     .map(|hold| hold.value() == (account.as_str(), *cents)),
@@ -421,7 +432,8 @@ pub(crate) fn apply(transaction: &WriteTransaction, step: &Step) -> Result<(), L
     Ok(())
 }
 
-/// Whether the first step of a branch may be taken: nobody else makes the same side, or has made it.
+/// Checks that a branch's try may proceed. No other transaction may have booked or reserved the
+/// same side of the transfer.
 pub(crate) fn is_free(transaction: &WriteTransaction, entry: &Entry) -> Result<(), LedgerError> {
     let Entry {
         transfer,
@@ -466,7 +478,7 @@ fn amounts(
         .ok_or_else(|| LedgerError::NoSuchAccount(account.to_owned()))
 }
 
-/// The held part after `cents` more are taken from what is available.
+/// Checks that `cents` are available, and returns the held amount after reserving them.
 fn enough(account: &str, balance: i64, held: i64, cents: i64) -> Result<i64, LedgerError> {
     if cents <= 0 {
         return Err(LedgerError::Amount(cents));
@@ -521,7 +533,7 @@ mod tests {
             ledger.apply(cancel("t1")).await.unwrap();
             assert_eq!(amounts_of(&ledger, "A0001"), (1000, 0));
         }
-        // It is asked to take back what never came, or comes later.
+        // Cancel a transfer whose debit has not arrived.
         ledger.apply(cancel("t2")).await.unwrap();
         for transfer in ["t1", "t2"] {
             let refused = ledger.apply(debit(transfer)).await;
@@ -635,7 +647,7 @@ mod tests {
             step.await.unwrap();
         }
         drop(ledger);
-        // The writer thread lets go of the file when it has noticed.
+        // Retry until the writer thread has closed the file.
         let again = loop {
             match Ledger::open(&path, 1..3, 1000) {
                 Ok(ledger) => break ledger,

@@ -1,9 +1,12 @@
-//! A small bank over Diwan: `account` keeps balances (two instances, each with a range of accounts), `gateway` takes
-//! transfers over HTTP, and a node makes them as sagas of calls to the instances that it finds in its registry. The demonstration
-//! drives them, kills one instance and the node, puts others in their places and counts the money.
+//! A small bank built on Diwan.
 //!
-//! The one place that knows how a transfer is made of several calls is [`saga`], or [`tcc`] where the gateway makes transfers itself, as
-//! transactions that the node coordinates.
+//! The `account` service stores balances. It runs as two instances, each with a range of accounts.
+//! The `gateway` accepts transfers over HTTP, and a node runs each transfer as a saga that calls
+//! the instances in its registry. The demo sends transfers, kills and replaces one instance and the
+//! node, and then checks all balances.
+//!
+//! Start reading at [`saga`], which defines the calls of a transfer. [`tcc`] is the alternative, in
+//! which the gateway runs each transfer as a transaction that the node coordinates.
 
 pub mod account;
 pub mod demo;
@@ -27,14 +30,14 @@ pub use money::{Cents, MoneyError, account_name, account_number};
 pub use shard::Shard;
 pub use transfers_file::{BadLine, Line, Transfer, read_lines};
 
-/// The runtime of a service's main thread.
+/// Builds the Tokio runtime of a service.
 fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
 }
 
-/// Ready when the process is asked to stop.
+/// Completes when the process receives SIGINT or SIGTERM.
 async fn stop_signal() {
     let interrupted = tokio::signal::ctrl_c();
     #[cfg(unix)]

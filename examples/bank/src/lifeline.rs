@@ -1,9 +1,9 @@
-//! Services end with the process that started them.
+//! Stops a service when its parent process exits.
 
 use std::io::Read;
 
-/// Ends this process when its standard input is closed, which happens when the process that holds the other end dies
-/// in whatever way.
+/// Exits this process when its standard input is closed. That happens whenever the parent process
+/// exits, even if it is killed.
 pub(crate) fn end_with_parent() {
     std::thread::spawn(|| {
         let mut byte = [0];

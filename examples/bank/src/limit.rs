@@ -1,5 +1,5 @@
-//! The most that one transfer may move, as the node's configuration says at the moment: `diwan config put bank/default/limits`. The
-//! gateway reads it as Apollo's clients do.
+//! The maximum amount of one transfer. The gateway reads it from the node with Apollo's protocol.
+//! Change it with `diwan config put bank/default/limits`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,14 +14,14 @@ use tokio::time::sleep;
 use crate::http::Http;
 use crate::money::Cents;
 
-/// Where the configuration is, by application, cluster and namespace.
+/// Application, cluster and namespace of the configuration.
 pub(crate) const PLACE: &str = "bank/default/limits";
-/// The limit's name in it.
+/// Key of the limit within the configuration.
 pub(crate) const KEY: &str = "transfer.max";
-/// The service is asked again after this when it does not answer.
+/// Delay before retrying a failed request to the configuration service.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The limit as it is now. Cheap to clone.
+/// The current limit. Clones share the value.
 #[derive(Clone, Debug)]
 pub(crate) struct Limit(Arc<AtomicI64>);
 
@@ -37,18 +37,18 @@ struct Notification {
 }
 
 impl Limit {
-    /// No limit, until somebody sets one.
+    /// Creates a limit that allows any amount.
     pub(crate) fn none() -> Self {
         Self(Arc::new(AtomicI64::new(i64::MAX)))
     }
 
-    /// Why a transfer of so much is refused, if it is.
+    /// Returns the reason for rejecting `amount`, or `None` if it is within the limit.
     pub(crate) fn refusal(&self, amount: Cents) -> Option<String> {
         let limit = Cents(self.0.load(Relaxed));
         (amount.0 > limit.0).then(|| format!("more than the limit of {limit} for one transfer"))
     }
 
-    /// Reads the limit, and again whenever it has changed.
+    /// Reads the limit, and reads it again after every change.
     pub(crate) async fn follow(self, service: SocketAddr) {
         let (mut http, mut known) = (Http::new(service), -1);
         loop {
@@ -56,7 +56,7 @@ impl Limit {
             match http.ask(Method::GET, &path, Vec::new()).await {
                 Ok((StatusCode::OK, body)) => self.read(&body),
                 Ok((StatusCode::NOT_FOUND, _)) => self.0.store(i64::MAX, Relaxed),
-                // What was known counts on.
+                // Keep the last known limit.
                 _ => {
                     sleep(PAUSE).await;
                     continue;
@@ -90,9 +90,9 @@ impl Limit {
         let text = namespace.and_then(|mut one| one.configurations.remove(KEY));
         match text.as_deref().map(Cents::parse_positive) {
             Some(Ok(limit)) => self.0.store(limit.0, Relaxed),
-            // A typing error is no reason to let everything through, nor nothing.
+            // A typing error must neither allow nor block all transfers.
             Some(Err(error)) => {
-                eprintln!("gateway: {PLACE}: {KEY}: {error}: the limit stays as it was")
+                eprintln!("gateway: invalid {KEY} in {PLACE}: {error}; keeping the previous limit")
             }
             None => self.0.store(i64::MAX, Relaxed),
         }

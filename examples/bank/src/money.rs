@@ -6,34 +6,35 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cents(pub i64);
 
-/// An amount or account name that cannot be read.
+/// An invalid amount or account name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum MoneyError {
-    /// Not digits with at most two decimals.
-    #[error("amount is no number")]
+    /// The amount is not a decimal number.
+    #[error("amount is not a number")]
     NotANumber,
-    /// More than two decimals.
+    /// The amount has more than two decimals.
     #[error("amount has more than two decimals")]
     Decimals,
-    /// Zero or less.
+    /// The amount is zero or negative.
     #[error("amount is not positive")]
     NotPositive,
-    /// More than the bank moves at once.
+    /// The amount exceeds the maximum for one transfer.
     #[error("amount is too large")]
     TooLarge,
-    /// Not `A` and four digits.
+    /// The account name is not `A` followed by four digits.
     #[error("account name is malformed")]
     Account,
 }
 
-/// The largest transfer.
+/// Maximum amount of one transfer, in cents.
 const CENTS_MAX: i64 = 100_000_000_000;
 
 impl Cents {
-    /// Reads a positive amount such as `12`, `12.3` or `12.34`.
+    /// Parses a positive amount such as `12`, `12.3` or `12.34`.
     ///
     /// # Errors
-    /// What is wrong with it.
+    ///
+    /// Fails if the amount is malformed, not positive or too large.
     pub fn parse_positive(text: &str) -> Result<Self, MoneyError> {
         let (negative, digits) = match text.strip_prefix('-') {
             Some(rest) => (true, rest),
@@ -77,10 +78,11 @@ impl fmt::Display for Cents {
     }
 }
 
-/// The number in an account's name.
+/// Returns the number in an account name.
 ///
 /// # Errors
-/// When the name is not `A` and four digits.
+///
+/// Fails if the name is not `A` followed by four digits.
 pub fn account_number(name: &str) -> Result<u32, MoneyError> {
     match name.strip_prefix('A') {
         Some(digits) if digits.len() == 4 && digits.bytes().all(|byte| byte.is_ascii_digit()) => {
@@ -90,7 +92,7 @@ pub fn account_number(name: &str) -> Result<u32, MoneyError> {
     }
 }
 
-/// The name of an account.
+/// Returns the name of the account with this number.
 pub fn account_name(number: u32) -> String {
     format!("A{number:04}")
 }

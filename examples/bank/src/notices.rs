@@ -1,5 +1,5 @@
-//! Notices of transfers: messages that are sent as parts of them. Whoever reads them hears of each transfer that is done, and of no other,
-//! whatever is killed meanwhile.
+//! Transfer notifications, sent as transactional messages. Consumers receive a notification for
+//! every completed transfer and for no other, even if processes are killed.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -13,15 +13,15 @@ use serde_json::json;
 use crate::saga::{Ending, Sagas};
 use crate::transfers_file::Transfer;
 
-/// Where notices are sent.
+/// Topic of the notifications.
 pub(crate) const TOPIC: &str = "transfers";
-/// A transfer is not begun before its notice is stored.
+/// Timeout for storing a half message. A transfer starts only after its half message is stored.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 enum Notice {
-    /// Its transfer has not ended.
+    /// The transfer has not finished.
     Open(HalfMessage),
-    /// The node may not know yet that its transfer is done, or is not.
+    /// The transfer has finished, but the node may not have received the decision yet.
     Decided(Decision),
 }
 
@@ -34,7 +34,7 @@ impl OpenNotices {
     }
 }
 
-/// Sends them.
+/// The producer of transfer notifications.
 pub(crate) struct Notices {
     producer: Producer,
     known: OpenNotices,
@@ -46,7 +46,8 @@ fn text(transfer: &Transfer) -> String {
 }
 
 impl Notices {
-    /// Sends them to the node whose name server this is. What became of a transfer is found out where sagas run.
+    /// Starts a producer that uses the name server at `names`. Transaction checks look up unknown
+    /// transfers in the saga API at `sagas`.
     pub(crate) async fn start(
         names: SocketAddr,
         sagas: Option<SocketAddr>,
@@ -66,19 +67,23 @@ impl Notices {
         Ok(Self { producer, known })
     }
 
-    /// Makes a transfer together with its notice.
+    /// Runs a transfer, and commits or rolls back its notification according to the result.
     pub(crate) async fn with(
         &self,
         transfer: &Transfer,
         made: impl Future<Output = Ending>,
     ) -> Ending {
         let text = text(transfer);
-        // One that is asked for again, for nobody knew what became of it, has its notice.
+        // A transfer that is retried after an unknown outcome already has a half message.
         if !self.known.lock().contains_key(&text) {
             let message = Message::new(TOPIC, text.clone()).key(&transfer.id);
             match self.producer.begin(message).await {
                 Ok(half) => drop(self.known.lock().insert(text.clone(), Notice::Open(half))),
-                Err(error) => return Ending::Unknown(format!("its notice is not stored: {error}")),
+                Err(error) => {
+                    return Ending::Unknown(format!(
+                        "cannot store the transfer's notification: {error}"
+                    ));
+                }
             }
         }
         let ending = made.await;
@@ -98,7 +103,7 @@ impl Notices {
                     Decision::Commit => half.commit().await,
                     _ => half.rollback().await,
                 };
-                // Else the node asks.
+                // After a failure, keep the decision for the node's transaction check.
                 if told.is_ok() {
                     known.lock().remove(&text);
                 }
@@ -119,7 +124,7 @@ async fn decision(
         Some(Notice::Open(_)) => return Decision::Unknown,
         None => {}
     }
-    // This process has been started since.
+    // The gateway has restarted since it sent the message, so look up the saga.
     let id = message.keys().next().unwrap_or_default();
     let ended = match sagas {
         Some(sagas) => sagas.ended(id).await,

@@ -1,6 +1,9 @@
-//! A transfer as a saga: the money is taken from one account and given to the other, by account services that know nothing of each
-//! other. Until it is given, whatever goes wrong takes it back; from then on there is only one way, forward, because it may be
-//! spent. The sagas run at a node, and survive it.
+//! A transfer as a saga, which debits one account and credits another in independent account
+//! services.
+//!
+//! A failure before the credit reverses the debit. Once the credit may have been applied, the saga
+//! only retries forward, because the money may already be spent. Sagas run on a node and survive
+//! its restart.
 
 use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
@@ -16,30 +19,31 @@ use crate::http::Http;
 use crate::shard::Shard;
 use crate::transfers_file::Transfer;
 
-/// Connections to the node that are kept while nobody uses them.
+/// Maximum number of idle connections to the node.
 const IDLE_MAX: usize = 256;
-/// The node is asked to answer within this; then it is asked again.
+/// Time for which the node waits for the saga to finish before it responds. The gateway then
+/// repeats the request.
 const WAIT_MS: u64 = 5_000;
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The node that runs the sagas.
+/// A client for a node's saga API.
 pub(crate) struct Sagas {
     addr: SocketAddr,
     idle: Mutex<Vec<Http>>,
 }
 
-/// How a transfer ended.
+/// The result of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
     /// Both sides are booked.
     Done,
     /// Nothing is booked.
     Rejected(String),
-    /// Not known yet: to be asked again with the same id.
+    /// The result is not known yet. The caller should retry with the same ID.
     Unknown(String),
 }
 
-/// What the node says of a saga.
+/// A response of the saga API.
 #[derive(Debug, Deserialize)]
 struct MachineReply {
     #[serde(default)]
@@ -50,7 +54,7 @@ struct MachineReply {
     is_running: bool,
     #[serde(default)]
     trouble: Option<String>,
-    /// It refuses.
+    /// The error message, if the node rejected the request.
     #[serde(default)]
     error: Option<String>,
 }
@@ -84,7 +88,7 @@ impl Sagas {
         said.map(|(_, said)| said)
     }
 
-    /// Defines the machines of transfers between these shards, until the node has taken them.
+    /// Registers a saga definition for each pair of shards, retrying until the node accepts it.
     pub(crate) async fn define(&self, shards: &[Shard]) {
         for (from, to) in shards
             .iter()
@@ -96,8 +100,8 @@ impl Sagas {
                     Ok(MachineReply { error: None, .. }) => break,
                     Ok(MachineReply {
                         error: Some(why), ..
-                    }) => eprintln!("gateway: a machine is not taken: {why}"),
-                    // The node is on its way.
+                    }) => eprintln!("gateway: the node rejected a saga definition: {why}"),
+                    // The node may still be starting.
                     Err(_) => {}
                 }
                 sleep(PAUSE).await;
@@ -105,7 +109,8 @@ impl Sagas {
         }
     }
 
-    /// Whether a saga of this id has begun. If the node does not say, it may have.
+    /// Returns true if a saga with this ID exists. Also returns true if the node does not respond,
+    /// because the saga may exist.
     pub(crate) async fn knows(&self, id: &str) -> bool {
         let mut connection = self.connection();
         let path = format!("/saga/v1/sagas/{}", encoded(id));
@@ -117,7 +122,8 @@ impl Sagas {
         !is_unknown
     }
 
-    /// How a transfer has ended; None if it has not, or the node does not say.
+    /// Returns the result of a transfer, or `None` if it has not finished or the node does not
+    /// respond.
     pub(crate) async fn ended(&self, id: &str) -> Option<Ending> {
         let mut connection = self.connection();
         let path = format!("/saga/v1/sagas/{}", encoded(id));
@@ -126,7 +132,8 @@ impl Sagas {
         ending(said).ok()
     }
 
-    /// Makes a transfer between accounts of two shards, or finds out what became of it.
+    /// Starts a transfer between two shards and waits for its result. If the saga already exists,
+    /// returns its result.
     pub(crate) async fn make(
         &self,
         transfer: &Transfer,
@@ -157,19 +164,22 @@ impl Sagas {
     }
 }
 
-/// What a saga came to, or why nobody can say yet.
+/// Converts a saga's status to a transfer result. The error explains why the result is not known
+/// yet.
 fn ending(said: MachineReply) -> Result<Ending, String> {
     if let Some(why) = said.error {
         return Err(why);
     }
     let trouble = said.trouble.unwrap_or_default();
     if said.is_running {
-        return Err("it is under way".into());
+        return Err("the saga is still running".into());
     }
     match (said.status.as_str(), said.compensation_status.as_deref()) {
         ("SU", None) => Ok(Ending::Done),
         ("FA", None) | (_, Some("SU")) => Ok(Ending::Rejected(trouble)),
-        (status, _) => Err(format!("it is {status} and will be tried again: {trouble}")),
+        (status, _) => Err(format!(
+            "the saga has status {status} and will be retried: {trouble}"
+        )),
     }
 }
 
@@ -183,13 +193,13 @@ fn name(from: Shard, to: Shard) -> String {
     format!("transfer-{}-{}", from.unique_id(), to.unique_id())
 }
 
-/// The machine of transfers from one shard to another, in Seata's state language.
+/// Returns the saga definition for transfers from one shard to another, in Seata's state language.
 fn machine(from: Shard, to: Shard) -> Value {
     let service = |shard: Shard| format!("com.diwan.bank.Accounts:1.0:{}", shard.unique_id());
     let refused = json!([{ "Exceptions": ["com.diwan.bank.AccountException"], "Next": "Refused" }]);
     json!({
         "Name": name(from, to),
-        "Comment": "Debit, then credit; what was debited is taken back unless the credit may have been made",
+        "Comment": "Debit, then credit. The debit is reversed unless the credit may have been applied",
         "StartState": "LookAtTarget",
         "RecoverStrategy": "Forward",
         "Extensions": { "recover": "Pivot" },
@@ -235,7 +245,7 @@ fn machine(from: Shard, to: Shard) -> Value {
                 "Retry": [{ "IntervalSeconds": 0.1, "MaxAttempts": 50, "BackoffRate": 1.0 }],
                 "Next": "Done",
             },
-            "Refused": { "Type": "Fail", "ErrorCode": "REFUSED", "Message": "an account service has refused" },
+            "Refused": { "Type": "Fail", "ErrorCode": "REFUSED", "Message": "an account service rejected the transfer" },
             "Done": { "Type": "Succeed" },
         },
     })
@@ -247,7 +257,7 @@ mod tests {
 
     use super::*;
 
-    /// What `diwan saga check --strict` says of the machine of transfers.
+    /// The saga definition must pass `diwan saga check --strict`.
     #[test]
     fn a_transfer_loses_no_money_whatever_happens() {
         let text = machine(Shard::new(0, 500), Shard::new(500, 1000)).to_string();

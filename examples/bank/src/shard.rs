@@ -1,4 +1,4 @@
-//! Which accounts are kept together, and where the services that keep them are found.
+//! Account ranges, and the registry client that finds the service for each range.
 
 use std::fmt;
 use std::ops::Range;
@@ -7,8 +7,8 @@ use std::str::FromStr;
 use diwan::rpc::SetupError;
 use diwan::rpc::registry::{RegistryClient, RegistryOptions, Servers};
 
-/// Account numbers from one to before another, `0..500`. One account service keeps them at a time; in the registry it has their
-/// name behind its interface's and version.
+/// A half-open range of account numbers, such as `0..500`. One account service stores a range at a
+/// time, and uses it as its unique ID in the registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shard {
     from: u32,
@@ -16,7 +16,7 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// Accounts `from..to`.
+    /// Creates the range `from..to`.
     pub fn new(from: u32, to: u32) -> Self {
         Self { from, to }
     }
@@ -25,7 +25,7 @@ impl Shard {
         self.from..self.to
     }
 
-    /// `0-500`.
+    /// Returns the unique ID of the shard's service, such as `0-500`.
     pub(crate) fn unique_id(self) -> String {
         format!("{}-{}", self.from, self.to)
     }
@@ -50,7 +50,7 @@ impl FromStr for Shard {
     }
 }
 
-/// A client of the registry whose servers are told at these addresses.
+/// Starts a registry client that fetches the server list from `addresses`.
 pub(crate) fn registry(app: &str, addresses: &[String]) -> Result<RegistryClient, SetupError> {
     RegistryClient::start(RegistryOptions {
         app: Some(app.to_owned()),

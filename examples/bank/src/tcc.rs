@@ -1,6 +1,8 @@
-//! A transfer as a transaction of two branches: the money is set aside at one account service and expected at the other; then both sides
-//! are booked, or neither. The gateway begins and ends the transaction, the node coordinates it, and tells the account services until they
-//! have done as it was decided.
+//! A transfer as a TCC transaction with two branches.
+//!
+//! The try phase reserves the money in one account service and checks the target account in the
+//! other. Then both sides are booked, or neither is. The gateway begins and ends the transaction.
+//! The node coordinates it and retries each branch until it has applied the decision.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -23,21 +25,21 @@ use crate::saga::Ending;
 use crate::shard::Shard;
 use crate::transfers_file::Transfer;
 
-/// What is not decided by then is rolled back.
+/// Transaction timeout. An undecided transaction is rolled back after this time.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The two sides of a transfer as branches of the caller's transaction.
 #[diwan::service(interface = "com.diwan.bank.Branches", version = "1.0")]
 pub trait Branches {
-    /// Sets money aside for a transfer, to be taken out.
+    /// Reserves the money for a transfer's debit.
     async fn try_debit(
         &self,
         transfer: String,
         account: String,
         cents: i64,
     ) -> Result<(), AccountException>;
-    /// Expects a transfer's money, to be put in.
+    /// Checks that an account can receive a transfer's credit.
     async fn try_credit(
         &self,
         transfer: String,
@@ -46,7 +48,7 @@ pub trait Branches {
     ) -> Result<(), AccountException>;
 }
 
-/// What the coordinator keeps for a branch.
+/// The arguments of a branch, which the coordinator stores.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Booking {
     transfer: String,
@@ -54,9 +56,9 @@ struct Booking {
     cents: i64,
 }
 
-/// One side of transfers at one account service.
+/// The TCC action for the debit or the credit side in one account service.
 struct BookSide {
-    /// Each shard has its own: its branches are nobody else's.
+    /// Resource name. It includes the shard, so that only this shard receives its branches.
     name: String,
     side: Side,
     ledger: Ledger,
@@ -154,7 +156,8 @@ async fn try_side(
     })
 }
 
-/// Makes an account service's ledger take part in transactions.
+/// Registers the debit and credit actions of a ledger with the coordinator, and returns their RPC
+/// service.
 pub(crate) fn participant(
     coordinators: &[String],
     ledger: &Ledger,
@@ -174,11 +177,11 @@ pub(crate) fn participant(
     }))
 }
 
-/// Why a transfer was not made by one transaction.
+/// The failure of one attempt at a transfer.
 enum WorkError {
-    /// An account service refuses.
+    /// An account service rejected the transfer.
     Refused(AccountException),
-    /// Anything else, which may be over soon.
+    /// Any other failure, which may be temporary.
     Trouble(String),
 }
 
@@ -197,11 +200,11 @@ impl From<RpcError<AccountException>> for WorkError {
     }
 }
 
-/// Makes transfers as transactions.
+/// Executes transfers as TCC transactions.
 pub(crate) struct Transactions {
     client: TxClient,
     participants: Vec<(Shard, BranchesClient)>,
-    /// Transfers whose callers were told that nobody knows yet.
+    /// IDs of the transfers whose outcome was reported as unknown.
     open: Mutex<HashSet<String>>,
 }
 
@@ -237,7 +240,7 @@ impl Transactions {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a transfer may have been made already.
+    /// Returns true if the transfer may already have been executed.
     pub(crate) fn knows(&self, id: &str) -> bool {
         self.open().contains(id)
     }
@@ -245,7 +248,11 @@ impl Transactions {
     fn of(&self, shard: Shard) -> Result<&BranchesClient, WorkError> {
         let found = self.participants.iter().find(|(one, _)| *one == shard);
         let client = found.map(|(_, client)| client);
-        client.ok_or_else(|| WorkError::Trouble(format!("nobody keeps accounts {shard}")))
+        client.ok_or_else(|| {
+            WorkError::Trouble(format!(
+                "no account service is configured for accounts {shard}"
+            ))
+        })
     }
 
     async fn once(&self, transfer: &Transfer, from: Shard, to: Shard) -> Result<(), WorkError> {
@@ -268,8 +275,9 @@ impl Transactions {
         transactional.run(&self.client, work).await
     }
 
-    /// Makes a transfer, or finds out what became of it. Each attempt is a transaction of its own; the account service of the debit lets
-    /// only one at a time have the transfer, and none once it is booked.
+    /// Executes a transfer, or returns its earlier result. Each attempt is a separate transaction.
+    /// The debit's account service allows only one attempt at a time, and none after the debit is
+    /// booked.
     pub(crate) async fn make(
         &self,
         transfer: &Transfer,
@@ -282,7 +290,8 @@ impl Transactions {
             let why = match self.once(transfer, from, to).await {
                 Ok(()) => return Ending::Done,
                 Err(WorkError::Refused(exception)) => match &*exception.code {
-                    // The debit is: so it was decided, and the credit is or will be, too.
+                    // An earlier attempt booked the debit. That attempt was committed, so the
+                    // credit is or will be booked as well.
                     "BOOKED" => return Ending::Done,
                     "NO_SUCH_ACCOUNT" | "INSUFFICIENT_FUNDS" | "CONFLICT" | "AMOUNT" => {
                         return Ending::Rejected(exception.message);

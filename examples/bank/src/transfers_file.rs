@@ -2,32 +2,32 @@ use std::collections::HashMap;
 
 use crate::money::{Cents, account_number};
 
-/// One transfer of a file.
+/// A transfer from the input file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transfer {
-    /// Unique in its file; makes every step repeatable.
+    /// Transfer ID. It is unique within the file and makes every step idempotent.
     pub id: String,
     /// Account that pays.
     pub from: String,
     /// Account that receives.
     pub to: String,
-    /// How much.
+    /// Amount to transfer.
     pub amount: Cents,
 }
 
-/// A line that is no transfer.
+/// A line that is not a valid transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadLine {
-    /// Why.
+    /// The reason why the line is invalid.
     pub reason: String,
 }
 
-/// A line of a file, counted from 1 with the heading.
+/// One line of the transfer file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
-    /// Its number.
+    /// Line number. The header is line 1.
     pub number: usize,
-    /// What it says.
+    /// The parsed transfer, or the parse error.
     pub content: Result<Transfer, BadLine>,
 }
 
@@ -36,8 +36,8 @@ const FIELDS: usize = 6;
 const ID_BYTES_MAX: usize = 40;
 const MEMO_BYTES_MAX: usize = 140;
 
-/// Reads a file of transfers. Every line behind the heading gives a [`Line`]: a bad one never takes its neighbours
-/// with it, so a line is read by itself even if a quote in it stays open.
+/// Parses a transfer file into one [`Line`] for each line after the header. Each line is parsed
+/// separately, so an unclosed quote does not affect the following lines.
 pub fn read_lines(file: &[u8]) -> Vec<Line> {
     let file = file.strip_prefix(b"\xef\xbb\xbf").unwrap_or(file);
     let mut seen: HashMap<String, usize> = HashMap::new();
@@ -73,7 +73,7 @@ fn read_line(bytes: &[u8]) -> Result<Transfer, String> {
         return Err("empty line".into());
     }
     if line.bytes().filter(|byte| *byte == b'"').count() % 2 == 1 {
-        return Err("a quote stays open".into());
+        return Err("unclosed quote".into());
     }
     let mut reader = csv::ReaderBuilder::new()
         .has_headers(false)
@@ -142,7 +142,7 @@ mod tests {
             T8,A0001,A0002,5,CNY,last";
         let expected = [
             None,
-            Some("a quote stays open"),
+            Some("unclosed quote"),
             None,
             Some("empty line"),
             Some("transfer id was used before, in line 2"),

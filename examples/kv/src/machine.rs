@@ -1,4 +1,4 @@
-//! The state machine: a map, and the four things a replica does with it.
+//! The state machine of the key-value store: applying commands, snapshots, restores and events.
 
 use std::hash::BuildHasher as _;
 use std::io::{self, Read, Write};
@@ -9,7 +9,8 @@ use diwan::raft::log::{
     Command, Event, SnapshotWriter, StateMachine, Table, next_file, write_file,
 };
 
-/// The map, shared with those who read it: on the node's thread, and for the digest from another one.
+/// A shared handle to the map. The node's thread uses it for commands and reads, and another thread
+/// for digests.
 #[derive(Clone)]
 pub struct Shared(Arc<Mutex<Map>>);
 
@@ -21,27 +22,28 @@ impl Default for Shared {
     }
 }
 
-/// Keys come from clients: which ones share a bucket is drawn anew in each process.
+/// Creates an empty map. Clients choose the keys, so the hash seed is random to prevent collision
+/// attacks.
 fn empty() -> Map {
     Table::new(std::hash::RandomState::new().hash_one(()))
 }
 
 impl Shared {
-    /// The map.
+    /// Locks the map.
     pub fn map(&self) -> MutexGuard<'_, Map> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The map as it is now, for whoever takes long to look at it.
+    /// Returns a frozen copy of the map, for slow readers.
     pub fn freeze(&self) -> Self {
         Self(Arc::new(Mutex::new(self.map().clone())))
     }
 
-    /// Number of entries, and SHA-256 over all of them in order of their keys.
+    /// Returns the number of entries and the SHA-256 of all entries in key order.
     pub fn digest(&self) -> (usize, String) {
         let map = self.map().clone();
         let mut entries: Vec<_> = map.iter().collect();
-        // As Java orders bytes: signed.
+        // Compare bytes as signed values, as Java does.
         entries.sort_by(|(a, _), (b, _)| {
             a.iter()
                 .map(|byte| *byte as i8)
@@ -70,7 +72,7 @@ pub struct Kv {
 }
 
 impl Kv {
-    /// A replica whose map others can read.
+    /// Creates a replica that stores its data in `shared`.
     pub fn new(shared: Shared) -> Self {
         Self { shared }
     }
@@ -81,11 +83,11 @@ impl Kv {
     }
 }
 
-/// What a put answers: status 0 and nothing else.
+/// The response to a put: status 0 and no payload.
 const DONE: Bytes = Bytes::from_static(&[0]);
 const MALFORMED: Bytes = Bytes::from_static(b"\x03not a command");
 
-/// `u8 operation, u32 key length, key, value`.
+/// Parses a command with the layout `u8 operation, u32 key length, key, value`.
 pub fn parse(command: &Bytes) -> Option<(u8, Bytes, Bytes)> {
     let (head, _) = command.split_first_chunk::<5>()?;
     let key_end = usize::try_from(u32::from_be_bytes([head[1], head[2], head[3], head[4]]))
@@ -99,7 +101,8 @@ impl StateMachine for Kv {
     fn apply(&mut self, command: Command<'_>) -> Bytes {
         match parse(command.data) {
             Some((1, key, value)) => {
-                // A part of a command keeps all that arrived with it.
+                // Copy the key and the value, because a slice would keep the whole receive buffer
+                // alive.
                 let (key, value) = (Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value));
                 self.shared.map().insert(key, value);
                 DONE
@@ -150,7 +153,7 @@ impl StateMachine for Kv {
     }
 }
 
-/// The same, with a snapshot of two files: entries lie in the one or the other by their key's last byte.
+/// A replica whose snapshot has two files. The parity of a key's last byte selects the file.
 pub struct Halves(pub Kv);
 
 impl StateMachine for Halves {

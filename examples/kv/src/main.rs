@@ -1,5 +1,7 @@
-//! A replicated key-value store: the state machine, the requests of its clients, and a node around them. It speaks the bytes of
-//! the JRaft example it is compared with (`interop/jraft/README.md`), so that both may be members of one group.
+//! A replicated key-value store, consisting of a state machine, a request handler and a Raft node.
+//!
+//! It uses the same wire format as the JRaft example in `interop/jraft/README.md`, so both can be
+//! members of one group. Start reading at `machine.rs`.
 //!
 //! ```text
 //! kv --group kv --self 127.0.0.1:8701 --peers 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --data /var/lib/kv [--http 8080]
@@ -24,46 +26,50 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// A member of a replicated key-value store.
 #[derive(Parser)]
 struct Arguments {
-    /// The group's name.
+    /// Name of the Raft group.
     #[arg(long, default_value = "kv")]
     group: String,
-    /// Keys are spread over so many groups: `kv`, `kv-1`, `kv-2` and so on.
+    /// Number of groups that the keys are sharded over. They are named `kv`, `kv-1`, `kv-2` and so
+    /// on.
     #[arg(long, default_value_t = 1)]
     groups: usize,
-    /// This member: ip:port.
+    /// Address of this member, as ip:port.
     #[arg(long = "self")]
     id: PeerId,
-    /// The members of a group that begins; empty to wait until somebody adds this member.
+    /// Initial members of a new group. If empty, this member waits to be added to an existing
+    /// group.
     #[arg(long, default_value = "", value_delimiter = ',')]
     peers: Vec<String>,
     /// Bootstrap the group only when all of --peers respond and none has a log.
     #[arg(long)]
     begin_with_all: bool,
-    /// Where the log and the snapshots lie.
+    /// Directory for the log and the snapshots.
     #[arg(long)]
     data: PathBuf,
-    /// Serve GET /status and GET, PUT /kv/KEY on this port of loopback.
+    /// Serve GET /status, GET /kv/KEY and PUT /kv/KEY on this loopback port.
     #[arg(long)]
     http: Option<u16>,
-    /// Followers stand for election after one to two of these without a leader.
+    /// Election timeout. A follower starts an election after one to two timeouts without a leader.
     #[arg(long, default_value_t = 1000)]
     election_timeout_ms: u64,
-    /// Take a snapshot this often.
+    /// Interval between snapshots, in seconds.
     #[arg(long, default_value_t = 3600)]
     snapshot_interval_s: u64,
-    /// Entries that stay in the log after a snapshot, for slow followers.
+    /// Number of entries that stay in the log after a snapshot, for slow followers.
     #[arg(long, default_value_t = 1000)]
     snapshot_keep_entries: u64,
-    /// Snapshots are two files, each with a half of the map, instead of one.
+    /// Write each snapshot as two files instead of one.
     #[arg(long)]
     snapshot_files: bool,
-    /// Keep the logs in an engine: etcd://... or postgres://...; --peers are all members then.
+    /// Store the logs in an external log store: etcd://... or postgres://.... --peers must then
+    /// list all members.
     #[arg(long)]
     log: Option<Address>,
-    /// With --log: others leave a log to its owner as long as it shows a sign of life this often.
+    /// With --log, the duration of the owner's lease. Another member takes over a log whose lease
+    /// is not renewed.
     #[arg(long, default_value_t = 3000)]
     lease_ms: u64,
-    /// Size of the log's segments: a multiple of 4096.
+    /// Size of a log segment, in bytes. It must be a multiple of 4096.
     #[arg(long, default_value_t = 16 << 20)]
     segment_bytes: u32,
 }
@@ -97,7 +103,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         });
         group.snapshot_files = arguments.snapshot_files;
         group.begins_with_all = arguments.begin_with_all;
-        // JRaft's members read commands as they are.
+        // Store commands without an envelope, so that JRaft members can read them.
         group.plain = true;
         group.election_timeout = Duration::from_millis(arguments.election_timeout_ms);
         group.snapshot_keep_entries = arguments.snapshot_keep_entries;

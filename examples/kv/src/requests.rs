@@ -1,4 +1,4 @@
-//! Requests of clients: puts are proposed, gets wait for a read barrier.
+//! Handles client requests. A put is proposed to the log, and a get waits for a read barrier.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::machine::{self, Shared};
 const REQUEST: &[u8] = b"harness.KvRequest";
 const RESPONSE: &[u8] = b"harness.KvResponse";
 
-/// The name of one of the groups over which keys are spread.
+/// Returns the name of the group for shard `nth`.
 pub fn group_name(first: &str, nth: usize) -> String {
     match nth {
         0 => first.to_owned(),
@@ -22,7 +22,7 @@ pub fn group_name(first: &str, nth: usize) -> String {
     }
 }
 
-/// The group of a key: FNV-1a over its bytes.
+/// Returns the shard of a key, from its FNV-1a hash.
 fn shard_of(key: &[u8], groups: usize) -> usize {
     let hash = key.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
@@ -30,7 +30,7 @@ fn shard_of(key: &[u8], groups: usize) -> usize {
     (hash % groups as u64) as usize
 }
 
-/// Serves clients of the store.
+/// Returns the handler for client requests.
 pub fn handler(shards: Vec<(String, Shared)>) -> AppHandler {
     Arc::new(move |node, mut incoming| {
         if incoming.frame.class != REQUEST {
@@ -51,13 +51,14 @@ pub fn handler(shards: Vec<(String, Shared)>) -> AppHandler {
 }
 
 fn respond(responder: &mut Responder, answer: &[u8]) {
-    // A value that came in a frame fits into one.
+    // Sending cannot fail, because the value arrived in a frame and therefore fits into one.
     let _ = responder.send(Status::Success, RESPONSE, |writer| {
         writer.content().extend_from_slice(answer)
     });
 }
 
-/// Carries a client's command out and tells `done` its answer: a status, and what belongs to it.
+/// Executes a client's command and calls `done` with the response, which is a status byte followed
+/// by its payload.
 pub fn carry_out(
     node: &Rc<Node>,
     group: &str,

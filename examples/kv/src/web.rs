@@ -1,4 +1,4 @@
-//! The store over HTTP, for people and scripts.
+//! An HTTP interface to the store, for users and scripts.
 
 use axum::Router;
 use axum::body::Bytes as Body;
@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use crate::machine::Shared;
 use crate::requests::carry_out;
 
-/// Serves on a port of loopback.
+/// Starts the HTTP server on a loopback port.
 pub async fn serve(
     port: u16,
     node: NodeHandle,
@@ -52,7 +52,8 @@ pub async fn serve(
 
 async fn status(node: NodeHandle, group: String, shared: Shared) -> String {
     let own = shared.clone();
-    // State and index are taken in one turn of the node, so that they belong together.
+    // Read the state and the applied index in one step on the node's thread, so that they are
+    // consistent.
     let asked = node
         .ask(move |node| (node.status(&group), node.id().to_string(), own.freeze()))
         .await;

@@ -1,4 +1,5 @@
-//! A client of the store: one connection to each member, one request at a time.
+//! A client for the key-value store. It has one connection per member and sends one request at a
+//! time.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, SocketAddrV4, TcpStream};
@@ -6,14 +7,14 @@ use std::time::{Duration, Instant};
 
 use diwan_bolt::{Decoded, FrameWriter, Head, Kind, decode};
 
-/// What became of a request.
+/// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RequestResult {
-    /// It is done; a get brings what it found.
+    /// The request succeeded. A get includes the value, if the key exists.
     Done(Option<Vec<u8>>),
-    /// It did nothing; this member leads instead, if the answer says so.
+    /// The request was not applied. Includes the leader's port if the response names it.
     NotDone(Option<u16>),
-    /// Nobody knows.
+    /// The request may or may not have been applied.
     Unknown,
 }
 
@@ -24,13 +25,13 @@ pub struct Client {
     next_id: u32,
 }
 
-/// How long an answer may take.
+/// Request timeout.
 pub const TIMEOUT: Duration = Duration::from_millis(1500);
 
 const CLASS: &[u8] = b"harness.KvRequest";
 
 impl Client {
-    /// A client of the members at `addresses`.
+    /// Creates a client for the members at `addresses`.
     pub fn new(addresses: &[SocketAddrV4]) -> Client {
         Client {
             addresses: addresses.to_vec(),
@@ -39,12 +40,12 @@ impl Client {
         }
     }
 
-    /// Puts at the member on `port`.
+    /// Sends a put to the member on `port`.
     pub fn put(&mut self, port: u16, key: &str, value: &[u8]) -> RequestResult {
         self.ask(port, 1, key, value)
     }
 
-    /// Gets, linearizably, at the member on `port`.
+    /// Sends a linearizable get to the member on `port`.
     pub fn get(&mut self, port: u16, key: &str) -> RequestResult {
         self.ask(port, 2, key, &[])
     }
@@ -116,7 +117,7 @@ fn exchange(
             Decoded::Frame { frame, .. } if frame.head.id == id => {
                 return match frame.head.kind {
                     Kind::Response { status: 0 } => Ok(frame.content.to_vec()),
-                    _ => Err(io::Error::other("no answer of the store")),
+                    _ => Err(io::Error::other("unexpected response from the store")),
                 };
             }
             _ if Instant::now() >= until => return Err(io::ErrorKind::TimedOut.into()),

@@ -1,4 +1,4 @@
-//! What the clients asked for and were told, and whether one order explains it.
+//! Records the clients' operations and checks that they are linearizable.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -6,11 +6,11 @@ use std::time::Instant;
 
 use diwan_sim::{Action, Operation, Random, is_linearizable};
 
-/// A key is left for the next one after this many operations, or after this many puts of unknown outcome: the search for an
-/// order grows with both.
+/// A key is retired after this many operations, or after `UNKNOWN_MAX` puts with an unknown
+/// outcome. The cost of the linearizability check grows with both.
 const OPERATIONS_MAX: usize = 40;
 const UNKNOWN_MAX: usize = 5;
-/// Keys in use at the same time.
+/// Number of keys in use at the same time.
 const KEYS_OPEN: usize = 4;
 
 #[derive(Default)]
@@ -27,25 +27,25 @@ struct State {
     counts: Counts,
 }
 
-/// How operations ended.
+/// Numbers of operations, by outcome.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
     /// Acknowledged puts.
     pub puts: u64,
-    /// Answered gets.
+    /// Successful gets.
     pub gets: u64,
-    /// Puts of which nobody knows.
+    /// Puts with an unknown outcome.
     pub unknown: u64,
 }
 
-/// All that happened to all keys.
+/// The operations on all keys.
 pub struct History {
     began: Instant,
     state: Mutex<State>,
 }
 
 impl History {
-    /// Nothing has happened yet.
+    /// Creates an empty history.
     pub fn new() -> History {
         History {
             began: Instant::now(),
@@ -64,12 +64,12 @@ impl History {
             .unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// Now, in nanoseconds.
+    /// Returns the time since the history was created, in nanoseconds.
     pub fn now(&self) -> u64 {
         self.began.elapsed().as_nanos() as u64
     }
 
-    /// A key for the next operation.
+    /// Picks a key for the next operation.
     pub fn key(&self, random: &mut Random) -> u64 {
         let mut state = self.state();
         let slot = random.below(KEYS_OPEN as u64) as usize;
@@ -83,14 +83,14 @@ impl History {
         key
     }
 
-    /// A value that nobody has put yet.
+    /// Returns a value that has not been used before.
     pub fn value(&self) -> u64 {
         let mut state = self.state();
         state.next_value += 1;
         state.next_value - 1
     }
 
-    /// Notes what ended. `returned` is none for a put whose outcome is unknown.
+    /// Records a finished operation. `returned` is `None` for a put whose outcome is unknown.
     pub fn record(&self, key: u64, action: Action, called: u64, returned: Option<u64>) {
         let mut state = self.state();
         match (action, returned) {
@@ -107,17 +107,17 @@ impl History {
         });
     }
 
-    /// How operations ended so far.
+    /// Returns the numbers of operations so far.
     pub fn counts(&self) -> Counts {
         self.state().counts
     }
 
-    /// Every key that was used.
+    /// Returns every key that was used.
     pub fn keys(&self) -> Vec<u64> {
         self.state().registers.keys().copied().collect()
     }
 
-    /// The first key whose operations no order explains, and the operations.
+    /// Describes the first key whose history is not linearizable, with its operations.
     pub fn violation(&self) -> Option<String> {
         let state = self.state();
         let broken = state
@@ -129,7 +129,7 @@ impl History {
             operations.sort_by_key(|operation| operation.called);
             let lines: Vec<String> = operations.iter().map(line).collect();
             format!(
-                "no order explains what clients saw of key {key}:\n{}",
+                "the history of key {key} is not linearizable:\n{}",
                 lines.join("\n")
             )
         })
@@ -148,7 +148,7 @@ fn line(operation: &Operation) -> String {
     }
 }
 
-/// The bytes of a value: its number, and as many more as follow from it.
+/// Encodes a value as its number followed by padding that is derived from the number.
 pub fn bytes_of(value: u64) -> Vec<u8> {
     let mut bytes = value.to_be_bytes().to_vec();
     let mut random = Random::new(value);
@@ -156,7 +156,7 @@ pub fn bytes_of(value: u64) -> Vec<u8> {
     bytes
 }
 
-/// The value with these bytes; none if no client ever made them.
+/// Decodes a value. Returns `None` if no client can have written these bytes.
 pub fn value_of(bytes: &[u8]) -> Option<u64> {
     let value = u64::from_be_bytes(*bytes.first_chunk::<8>()?);
     (bytes_of(value) == bytes).then_some(value)

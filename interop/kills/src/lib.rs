@@ -1,4 +1,4 @@
-//! What runs of killed nodes share, whatever the nodes do: their processes, and the ways between them.
+//! Code shared by the kill tests: node processes, network partitions and simulated power failures.
 
 pub mod network;
 pub mod node;
@@ -8,7 +8,7 @@ pub mod rewind;
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The seed that is given, or one from the clock.
+/// Returns the given seed, or one derived from the clock.
 pub fn seed(given: Option<u64>) -> u64 {
     given.unwrap_or_else(|| {
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -16,7 +16,7 @@ pub fn seed(given: Option<u64>) -> u64 {
     })
 }
 
-/// Prints how a run has ended: with what was seen, or with the promise that was broken.
+/// Prints the summary of a run or the violation that it found, and returns the exit code.
 pub fn report(seed: u64, outcome: Result<String, String>) -> ExitCode {
     match outcome {
         Ok(said) => {

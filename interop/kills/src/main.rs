@@ -1,7 +1,10 @@
-//! Three or five real nodes under load, on disks that forget what was not synced. Members are killed with kill -9, and then
-//! lose what no sync covered; they are frozen and thawed, restarted one after the other, and the power fails for all of them.
-//! Their disks are full for a while, and, where that can be had, ways between them are cut, both ways or one.
-//! Clients put unique values and get them linearizably; in the end one order has to explain all they saw.
+//! Kill test for Raft: three or five real members run under load on disks that lose unsynced
+//! writes.
+//!
+//! The test kills members with SIGKILL, pauses them, restarts them in turn, fails the power of all
+//! of them, and fills their disks. With `--partitions`, it also cuts links in one or both
+//! directions. Clients put unique values and read them with linearizable gets. The resulting
+//! history must be linearizable.
 //!
 //! ```text
 //! diwan-kills --store target/debug/kv --disk disk.so --place DIR [--kills 30] [--members 3] [--seed S] [--lies]
@@ -28,59 +31,59 @@ use crate::client::{Client, RequestResult};
 use crate::history::{History, bytes_of, value_of};
 use crate::member::{Member, Program};
 
-/// Kills members of a group and checks what clients were promised. Exit code 1 if a promise was broken, 2 if that could not
-/// be found out.
+/// Kills members of a Raft group and checks linearizability. The exit code is 1 for a violation,
+/// and 2 if the run was inconclusive.
 #[derive(Parser)]
 struct Arguments {
-    /// The program of a member.
+    /// Path of the `kv` binary.
     #[arg(long)]
     store: PathBuf,
-    /// What disk.c is built to.
+    /// Path of the library built from disk.c.
     #[arg(long)]
     disk: PathBuf,
-    /// A folder for the members' data.
+    /// Directory for the members' data.
     #[arg(long)]
     place: PathBuf,
-    /// The first of the members' ports.
+    /// Port of the first member. The others use the following ports.
     #[arg(long, default_value_t = 24900)]
     port: u16,
-    /// How many processes are killed.
+    /// Number of processes to kill.
     #[arg(long, default_value_t = 30)]
     kills: u32,
-    /// How many members there are.
+    /// Number of members.
     #[arg(long, default_value_t = 3)]
     members: usize,
-    /// Where chance begins; random without it.
+    /// Random seed. The default is derived from the clock.
     #[arg(long)]
     seed: Option<u64>,
-    /// Once the group is at work, fdatasync does nothing: a promise has to break.
+    /// Make fdatasync a no-op once the group is running. The test must then find a violation.
     #[arg(long)]
     lies: bool,
-    /// All that is not durable is lost, not any part of it.
+    /// Lose all unsynced writes instead of a random subset.
     #[arg(long)]
     lose_all: bool,
-    /// Nothing but the power fails, of all members at once.
+    /// Inject only simultaneous power failures of all members.
     #[arg(long)]
     power_only: bool,
-    /// Cuts ways between members, too: this process has to have a network namespace of its own.
+    /// Also inject network partitions. This process must run in its own network namespace.
     #[arg(long)]
     partitions: bool,
-    /// The size of the log's segments.
+    /// Size of a log segment, in bytes.
     #[arg(long, default_value_t = 1 << 20)]
     segment_bytes: u32,
-    /// The members keep their log in this engine.
+    /// URL of an external log store for the members' log.
     #[arg(long)]
     log: Option<String>,
-    /// Kills that engine and starts it again.
+    /// Executable that kills and restarts the external log store.
     #[arg(long, requires = "log")]
     engine: Option<PathBuf>,
 }
 
 const CLIENTS: u64 = 8;
-/// Within this time after the last fault a put has to succeed.
+/// Maximum time from the end of a fault until a put succeeds.
 const RECOVERY: Duration = Duration::from_secs(20);
 
-/// What the clients and the faults share.
+/// State shared by the client threads and the fault injector.
 struct Shared {
     history: History,
     addresses: Vec<SocketAddrV4>,
@@ -110,10 +113,10 @@ fn main() -> ExitCode {
     let outcome = group.live_through(arguments.kills, arguments.lies);
     group.shared.stop.store(true, Ordering::Relaxed);
     for client in clients {
-        // A client that panicked has said why.
+        // A client that panicked has already printed its message.
         let _ = client.join();
     }
-    // Whatever else went wrong: a broken promise is worse.
+    // A linearizability violation takes precedence over any other error.
     let outcome = match (outcome, group.shared.history.violation()) {
         (_, Some(broken)) => Err(broken),
         (Ok(()), None) => group.check(),
@@ -123,14 +126,14 @@ fn main() -> ExitCode {
     println!("{faults:?}\n{losses:?}\n{history:?}");
     match outcome {
         Ok(())
-            // Nodes whose logs are in an engine write nothing to their disks.
+            // With an external log store, members write nothing to their own disks.
             if arguments.log.is_none()
                 && (losses.sectors_lost == 0
                     || faults.full_disks > 10 && faults.full_disks_felt == 0)
                 || history.puts == 0
                 || history.gets == 0 =>
         {
-            println!("nothing was tried");
+            println!("inconclusive: the run had no effective disk fault or no successful operation");
             ExitCode::from(2)
         }
         Ok(()) => {
@@ -151,7 +154,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// A client: one request after the other, until it is told to stop.
+/// Runs one client, which sends sequential requests until `stop` is set.
 fn work(shared: &Shared, mut random: Random) {
     let mut client = Client::new(&shared.addresses);
     while !shared.stop.load(Ordering::Relaxed) {
@@ -205,7 +208,7 @@ fn look_elsewhere(shared: &Shared, random: &mut Random, from: u16) {
         .compare_exchange(from, other, Ordering::Relaxed, Ordering::Relaxed);
 }
 
-/// Whether there was an answer.
+/// Sends a get and records it. Returns true if it succeeded.
 fn get(shared: &Shared, client: &mut Client, port: u16, key: u64, called: u64) -> bool {
     let RequestResult::Done(found) = client.get(port, &name(key)) else {
         thread::sleep(Duration::from_millis(5));
@@ -214,7 +217,7 @@ fn get(shared: &Shared, client: &mut Client, port: u16, key: u64, called: u64) -
     let returned = shared.history.now();
     let value = match found {
         None => 0,
-        // What nobody has put is what no order explains.
+        // A corrupt value is recorded as one that no client has put, which fails the check.
         Some(bytes) => value_of(&bytes).unwrap_or(u64::MAX),
     };
     shared
@@ -223,7 +226,7 @@ fn get(shared: &Shared, client: &mut Client, port: u16, key: u64, called: u64) -
     true
 }
 
-/// What happened to the members.
+/// Numbers of injected faults, by kind.
 #[derive(Clone, Copy, Debug, Default)]
 struct Faults {
     kills: u32,
@@ -309,12 +312,14 @@ impl Group {
     fn live_through(&mut self, kills: u32, lies: bool) -> Result<(), String> {
         self.await_put()?;
         if lies {
-            // First the log has its spare segments: of those without a head the node says that they are damaged.
+            // Let the log create its spare segments first. A node would report a segment with an
+            // unsynced header as corrupt.
             thread::sleep(Duration::from_secs(4));
             std::fs::write(&self.program.lies, "").map_err(|error| error.to_string())?;
         }
         let mut told = 0;
-        // A short run may meet only synced disks: then it goes on until one has lost something.
+        // A short run may kill only members whose writes are all synced. Continue until a write has
+        // been lost.
         while self.faults.kills < kills
             || self.losses.sectors_lost == 0
                 && self.faults.kills < 10 * kills
@@ -353,7 +358,7 @@ impl Group {
             for member in &mut self.members {
                 if let Some(status) = member.ended() {
                     return Err(format!(
-                        "the member on {} ended by itself ({status}): {}",
+                        "the member on {} exited unexpectedly ({status}): {}",
                         member.address,
                         member.last_words()
                     ));
@@ -418,7 +423,7 @@ impl Group {
         self.kill_and_restart(&all)
     }
 
-    /// For longer than it may lead, now and then.
+    /// Pauses a member, sometimes for longer than the election timeout.
     fn freeze(&mut self, victim: usize) {
         self.faults.freezes += 1;
         self.members[victim].freeze();
@@ -426,7 +431,8 @@ impl Group {
         self.members[victim].thaw();
     }
 
-    /// The one that was killed comes back while the other one does not move: nobody can decide alone.
+    /// Kills and restarts one member while another is paused. A group of three has no majority in
+    /// the meantime.
     fn kill_beside_a_frozen_one(&mut self) -> Result<(), String> {
         self.faults.freezes += 1;
         let frozen = self.anyone();
@@ -439,7 +445,7 @@ impl Group {
         result
     }
 
-    /// Some ways are cut for a while; now and then somebody is killed meanwhile.
+    /// Cuts some links for a while, and sometimes kills a member during the partition.
     fn partition(&mut self) -> Result<(), String> {
         let count = self.members.len();
         let one = if self.random.chance(1, 2) {
@@ -453,7 +459,8 @@ impl Group {
             1 => (false, true),
             _ => (true, true),
         };
-        // From all others, or from some: then the rest hears both.
+        // Cut the member off from all others or only from some. In a partial partition, the
+        // remaining members reach both sides.
         let all = self.random.chance(2, 3);
         for other in others {
             if !all && self.random.chance(1, 2) {
@@ -489,7 +496,7 @@ impl Group {
         }
     }
 
-    /// One disk or all of them are full for a while.
+    /// Fills one disk or all disks for a while.
     fn fill_disks(&mut self) -> Result<(), String> {
         let victims: Vec<usize> = match self.random.below(3) {
             0 => (0..self.members.len()).collect(),
@@ -521,7 +528,7 @@ impl Group {
         self.await_life(victims)
     }
 
-    /// Waits until all members that were in need answer; those that have stopped are started again.
+    /// Waits until all members in `victims` serve reads again. Fails if any member has exited.
     fn await_life(&mut self, mut victims: Vec<usize>) -> Result<(), String> {
         let (key, began) = (name(u64::MAX >> 32), Instant::now());
         let mut client = Client::new(&self.shared.addresses);
@@ -536,7 +543,8 @@ impl Group {
             }
             if began.elapsed() > RECOVERY {
                 return Err(format!(
-                    "the member on port {port} does not answer within {RECOVERY:?} after disks were full\n{}",
+                    "the member on port {port} did not respond within {RECOVERY:?} after its \
+                     disk was freed\n{}",
                     self.last_words()
                 ));
             }
@@ -545,20 +553,20 @@ impl Group {
         Ok(())
     }
 
-    /// A member whose disk is full does not end.
+    /// Fails if the member has exited, because a full disk must not stop it.
     fn must_run(&mut self, victim: usize) -> Result<(), String> {
         let member = &mut self.members[victim];
         match member.ended() {
             None => Ok(()),
             Some(status) => Err(format!(
-                "the member on {} ended with its disk full ({status}): {}",
+                "the member on {} exited while its disk was full ({status}): {}",
                 member.address,
                 member.last_words()
             )),
         }
     }
 
-    /// The ends of all logs.
+    /// Returns the last lines of every member's log.
     fn last_words(&self) -> String {
         let words = |member: &Member| format!("{}:\n    {}", member.address, member.last_words());
         let words: Vec<String> = self.members.iter().map(words).collect();
@@ -576,13 +584,13 @@ impl Group {
         Ok(())
     }
 
-    /// Waits until a client is told that a put is done.
+    /// Waits until one more put is acknowledged.
     fn await_put(&self) -> Result<(), String> {
         let (before, began) = (self.shared.history.counts().puts, Instant::now());
         while self.shared.history.counts().puts == before {
             if began.elapsed() > RECOVERY {
                 return Err(format!(
-                    "no put is acknowledged within {RECOVERY:?}\n{}",
+                    "no put was acknowledged within {RECOVERY:?}\n{}",
                     self.last_words()
                 ));
             }
@@ -591,7 +599,7 @@ impl Group {
         Ok(())
     }
 
-    /// Every key is read once more; then one order has to explain what was seen of it.
+    /// Reads every key once more, and then checks that the history is linearizable.
     fn check(&self) -> Result<(), String> {
         let keys = self.shared.history.keys();
         let asked: Vec<Result<(), String>> = thread::scope(|scope| {

@@ -1,4 +1,4 @@
-//! A member of the group: its process, its directories, and what happens to them.
+//! A member of the Raft group: its process, its directories and its faults.
 
 use std::fs::{self, File};
 use std::io;
@@ -12,28 +12,28 @@ use diwan_kills::rewind::{Losses, Share, rewind};
 use diwan_sim::Random;
 use rustix::process::Signal;
 
-/// How members are started.
+/// Settings for starting a member.
 pub struct Program {
-    /// The store.
+    /// Path of the `kv` binary.
     pub path: PathBuf,
-    /// The preloaded library that `disk.c` is built to.
+    /// Path of the library built from `disk.c`, which is preloaded.
     pub disk: PathBuf,
-    /// While this file is there, its fdatasync does nothing.
+    /// While this file exists, the preloaded library makes `fdatasync` a no-op.
     pub lies: PathBuf,
-    /// The size of the log's segments.
+    /// Size of a log segment, in bytes.
     pub segment_bytes: u32,
-    /// All members, as `--peers` wants them.
+    /// Addresses of all members, in the format of `--peers`.
     pub peers: String,
-    /// The engine that keeps the members' log, if one does.
+    /// URL of the external log store, if one is used.
     pub log: Option<String>,
 }
 
-/// A member.
+/// A member of the Raft group.
 pub struct Member {
-    /// Where it listens.
+    /// Address that the member listens on.
     pub address: SocketAddrV4,
     namespace: Option<PathBuf>,
-    /// While this file is there, its disk has no room but for as many bytes as it says.
+    /// While this file exists, it contains the number of free bytes on the member's disk.
     full: PathBuf,
     root: PathBuf,
     beside: PathBuf,
@@ -41,7 +41,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// A member that has never run, below `place`.
+    /// Creates a member whose files are in the directory `place`, without starting it.
     pub fn new(
         place: PathBuf,
         address: SocketAddrV4,
@@ -59,13 +59,15 @@ impl Member {
         Ok(member)
     }
 
-    /// Starts it and waits until it is ready.
+    /// Starts the member and waits until it is ready.
+    ///
     /// # Errors
-    /// It refuses to start.
+    ///
+    /// Fails if the member exits or is not ready within 20 s.
     pub fn start(&mut self, program: &Program) -> Result<(), String> {
         let io = |error: io::Error| error.to_string();
         let log = File::create(self.process.log()).map_err(io)?;
-        // The library is for the program alone, not for what brings it into its namespace.
+        // Use `env`, so that the library is preloaded into the member but not into `nsenter`.
         let mut command = command(self.namespace.as_deref(), "env");
         let variable = |name: &str, value: &PathBuf| format!("{name}={}", value.display());
         command
@@ -98,7 +100,7 @@ impl Member {
         while Instant::now() < until {
             if let Some(status) = self.ended() {
                 return Err(format!(
-                    "the member on {} refuses to start ({status}): {}",
+                    "the member on {} failed to start ({status}): {}",
                     self.address,
                     self.last_words()
                 ));
@@ -118,43 +120,43 @@ impl Member {
         ))
     }
 
-    /// Its exit status, if it ended without being told to.
+    /// Returns the member's exit status if it has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.process.ended()
     }
 
-    /// The end of its log.
+    /// Returns the last lines of the member's log.
     pub fn last_words(&self) -> String {
         self.process.last_words()
     }
 
-    /// From now on its disk has room for so many bytes more.
+    /// Limits the free space on the member's disk to `bytes`.
     pub fn fill(&self, bytes: u64) -> io::Result<()> {
         fs::write(&self.full, bytes.to_string())
     }
 
-    /// There is room again. Returns whether a write found none meanwhile.
+    /// Removes the limit on free space. Returns true if a write failed because of the limit.
     pub fn empty(&self) -> io::Result<bool> {
         fs::remove_file(&self.full)?;
         Ok(fs::remove_file(self.full.with_extension("felt")).is_ok())
     }
 
-    /// Stops it where it stands.
+    /// Pauses the member with SIGSTOP.
     pub fn freeze(&self) {
         self.process.signal(Signal::STOP);
     }
 
-    /// Lets it go on.
+    /// Resumes the member with SIGCONT.
     pub fn thaw(&self) {
         self.process.signal(Signal::CONT);
     }
 
-    /// kill -9.
+    /// Kills the member with SIGKILL.
     pub fn kill(&self) {
         self.process.signal(Signal::KILL);
     }
 
-    /// Asks it to stop, and waits.
+    /// Sends SIGTERM and waits for a clean exit.
     pub fn stop(&mut self) -> Result<(), String> {
         self.process.signal(Signal::TERM);
         let until = Instant::now() + Duration::from_secs(10);
@@ -163,7 +165,7 @@ impl Member {
                 Some(status) if status.success() => break,
                 Some(status) => {
                     return Err(format!(
-                        "the member on {} was asked to stop and ended with {status}: {}",
+                        "the member on {} exited with {status} after SIGTERM: {}",
                         self.address,
                         self.last_words()
                     ));
@@ -172,7 +174,7 @@ impl Member {
             }
             if Instant::now() > until {
                 return Err(format!(
-                    "the member on {} does not stop within 10 s: {}",
+                    "the member on {} did not stop within 10 s: {}",
                     self.address,
                     self.last_words()
                 ));
@@ -182,7 +184,7 @@ impl Member {
         Ok(())
     }
 
-    /// After its end: the power failed, too.
+    /// Waits for the member to exit, and then discards unsynced writes as a power failure would.
     pub fn lose(&mut self, share: Share, random: &mut Random) -> Result<Losses, String> {
         self.process.wait().map_err(|error| error.to_string())?;
         rewind(&self.root, &self.beside, share, random)

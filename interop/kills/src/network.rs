@@ -1,5 +1,8 @@
-//! The ways between members. On loopback nothing can be cut. In a network namespace of its own, each member has one, too, and this
-//! process is the router between them: a rule by source and destination loses what goes one way, and nobody is told.
+//! The network between members.
+//!
+//! On the loopback interface, no link can be cut. With network namespaces, each member has its own
+//! namespace and this process is the router. A blackhole rule for a source and a destination
+//! silently drops the packets in one direction.
 
 use std::io::Read as _;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -7,16 +10,17 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// Where members are, and which ways between them are cut.
+/// The members' addresses and the links that are currently cut.
 pub struct Network {
     addresses: Vec<SocketAddrV4>,
-    /// One for each member: a namespace lives as long as a process in it, and these end when their input does.
+    /// One process per member that keeps its namespace alive. Each exits when its standard input
+    /// closes.
     keepers: Vec<Child>,
     cut: Vec<(usize, usize)>,
 }
 
 impl Network {
-    /// All members on this host.
+    /// Creates a network with all members on the loopback interface.
     pub fn loopback(ports: &[u16]) -> Network {
         let address = |port: &u16| SocketAddrV4::new(Ipv4Addr::LOCALHOST, *port);
         Network {
@@ -26,9 +30,12 @@ impl Network {
         }
     }
 
-    /// A namespace for each member. This process is to have one of its own, which ends with it.
+    /// Creates a namespace for each member. This process must already run in its own network
+    /// namespace.
+    ///
     /// # Errors
-    /// It may not, or a tool is missing.
+    ///
+    /// Fails if the process lacks the privileges or a tool is missing.
     pub fn of_namespaces(ports: &[u16]) -> Result<Network, String> {
         let member = |place: usize, end: u8| Ipv4Addr::new(10, 77, place as u8, end);
         let mut network = Network::loopback(ports);
@@ -43,14 +50,14 @@ impl Network {
                 .stdout(Stdio::piped())
                 .spawn()
                 .map_err(|error| format!("unshare: {error}"))?;
-            // A line says that it is in its namespace.
+            // The child prints a line once it has entered its namespace.
             let mut ready = [0];
             let output = keeper.stdout.as_mut();
             let output = output.map(|output| output.read_exact(&mut ready));
             let id = keeper.id();
             network.keepers.push(keeper);
             if !matches!(output, Some(Ok(()))) {
-                return Err("unshare: no namespace for a member".to_owned());
+                return Err("unshare could not create a network namespace for a member".to_owned());
             }
             let (router, own) = (member(place, 1), member(place, 2));
             ip(&format!(
@@ -71,23 +78,24 @@ impl Network {
         Ok(network)
     }
 
-    /// Where each member is.
+    /// Returns the address of each member.
     pub fn addresses(&self) -> &[SocketAddrV4] {
         &self.addresses
     }
 
-    /// The namespace of a member, if it has one.
+    /// Returns the path of a member's namespace, if it has one.
     pub fn namespace(&self, place: usize) -> Option<PathBuf> {
         let keeper = self.keepers.get(place)?;
         Some(format!("/proc/{}/ns/net", keeper.id()).into())
     }
 
-    /// Whether ways can be cut.
+    /// Returns true if links can be cut.
     pub fn can_cut(&self) -> bool {
         !self.keepers.is_empty()
     }
 
-    /// Makes sure that a cut way is cut, and nothing else is: between the first two members, who have to be up.
+    /// Verifies that cutting and healing a link works in each direction. The first two members must
+    /// be running.
     pub fn prove(&mut self) -> Result<(), String> {
         let reaches = |network: &Network| {
             let (Some(own), other) = (network.namespace(0), network.addresses[1]) else {
@@ -102,7 +110,7 @@ impl Network {
                 .status()
                 .is_ok_and(|status| status.success())
         };
-        // They may have started only now.
+        // The members may still be starting.
         let before = (0..50).any(|_| {
             let is_there = reaches(self);
             if !is_there {
@@ -118,11 +126,13 @@ impl Network {
         self.heal()?;
         match (before, there, back, reaches(self)) {
             (true, false, false, true) => Ok(()),
-            seen => Err(format!("cuts do not cut: {seen:?}")),
+            seen => Err(format!(
+                "partitions do not work; reachable (before, cut outbound, cut inbound, healed): {seen:?}"
+            )),
         }
     }
 
-    /// Loses whatever `from` sends to `to`.
+    /// Drops all packets from `from` to `to`.
     pub fn cut(&mut self, from: usize, to: usize) -> Result<(), String> {
         if from != to && !self.cut.contains(&(from, to)) {
             self.rule("add", from, to)?;
@@ -131,7 +141,7 @@ impl Network {
         Ok(())
     }
 
-    /// Loses nothing any more.
+    /// Restores all links.
     pub fn heal(&mut self) -> Result<(), String> {
         for (from, to) in std::mem::take(&mut self.cut) {
             self.rule("del", from, to)?;

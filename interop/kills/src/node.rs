@@ -1,4 +1,4 @@
-//! Nodes of `diwan server` that are killed, and may lose then what they have not synced.
+//! `diwan server` nodes that can be killed and can lose their unsynced writes.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -11,40 +11,45 @@ use rustix::process::Signal;
 use crate::process::Process;
 use crate::rewind::{Losses, Share, rewind};
 
-/// Nodes of a cluster.
+/// Number of nodes in a cluster.
 const NODES: u16 = 3;
-/// What a node does unless it is told otherwise.
+/// The roles that a node runs by default.
 const ROLES: [&str; 8] = [
     "registry", "tx", "saga", "config", "quota", "job", "mq", "observe",
 ];
 
-/// A disk that remembers what is not durable.
+/// A simulated disk that journals unsynced writes, so that they can be undone.
 #[derive(Clone, Debug)]
 pub struct ForgetfulDisk {
-    /// The preloaded library that `disk.c` is built to.
+    /// Path of the library built from `disk.c`, which is preloaded.
     pub library: PathBuf,
-    /// The node's data.
+    /// The node's data directory.
     pub data: PathBuf,
-    /// The journal's folder.
+    /// Directory of the journal.
     pub beside: PathBuf,
 }
 
-/// A node.
+/// A `diwan server` process and its settings.
 pub struct Node {
-    /// What it is started with.
+    /// Command-line arguments.
     pub arguments: Vec<String>,
-    /// Its administration.
+    /// Address of the admin API.
     pub admin: String,
-    /// Its process.
+    /// The node's process.
     pub process: Process,
-    /// Nothing if a kill loses nothing.
+    /// The simulated disk, or `None` if a kill loses no writes.
     pub disk: Option<ForgetfulDisk>,
 }
 
-/// A cluster whose nodes have one role. Each has ten ports from `first_port` on, the first two its own; `config` makes its file of the first.
-/// With the `library` its disk forgets.
+/// Creates the files of a cluster whose nodes run only `role`.
+///
+/// Each node has ten ports, starting at `first_port`. The first two are the node port and the admin
+/// port. `config` returns a node's configuration, given its first port. With `library`, the nodes
+/// use simulated disks.
+///
 /// # Errors
-/// The files cannot be written.
+///
+/// Fails if the files cannot be written.
 pub fn cluster(
     role: &str,
     (place, first_port): (&Path, u16),
@@ -85,15 +90,17 @@ pub fn cluster(
     ports.iter().copied().map(node).collect()
 }
 
-/// On loopback.
+/// Returns the loopback address with this port.
 pub fn address(port: u16) -> String {
     format!("127.0.0.1:{port}")
 }
 
 impl Node {
-    /// Starts it on what is there.
+    /// Starts the node with its existing data.
+    ///
     /// # Errors
-    /// The system does not.
+    ///
+    /// Fails if the process cannot be started.
     pub fn start(&mut self, program: &Path) -> Result<(), String> {
         let failed = |error: std::io::Error| format!("{}: {error}", program.display());
         let log = File::options()
@@ -113,22 +120,24 @@ impl Node {
         started.map_err(failed)
     }
 
-    /// Whether it leads a group.
+    /// Returns true if the node is the leader of `group`.
     pub fn leads(&self, group: &str) -> bool {
         let asked = Connection::open(&self.admin);
         let group = asked.and_then(|mut admin| admin.ask(&format!("GET /raft/{group}"), "", ""));
         group.is_ok_and(|group| group.contains("\"role\":\"leader\""))
     }
 
-    /// Ends it where it stands.
+    /// Kills the node with SIGKILL and waits for it to exit.
     pub fn kill(&mut self) {
         self.process.signal(Signal::KILL);
         let _ = self.process.wait();
     }
 
-    /// After its end: the power failed, too.
+    /// Discards unsynced writes of the killed node, as a power failure would.
+    ///
     /// # Errors
-    /// Its files cannot be read or written.
+    ///
+    /// Fails if the node's files cannot be read or written.
     pub fn lose(&self, random: &mut Random) -> Result<Losses, String> {
         let Some(disk) = &self.disk else {
             return Ok(Losses::default());

@@ -1,4 +1,4 @@
-//! A node's process: its end, its signals, its last words.
+//! A node's process: starting it, sending it signals and reading its log.
 
 use std::fs::{self, File};
 use std::io;
@@ -7,61 +7,65 @@ use std::process::{Child, Command, ExitStatus};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// A process, if it runs; it is killed when this is dropped.
+/// A child process that may be running. It is killed on drop.
 pub struct Process {
     log: PathBuf,
     child: Option<Child>,
 }
 
 impl Process {
-    /// One that has not begun, and whose log will be there.
+    /// Creates a process that is not started yet and will log to `log`.
     pub fn new(log: PathBuf) -> Process {
         Process { log, child: None }
     }
 
-    /// Starts it with `output` as its log.
+    /// Starts the process with `output` as its log.
+    ///
     /// # Errors
-    /// The system does not.
+    ///
+    /// Fails if the process cannot be spawned.
     pub fn start(&mut self, command: &mut Command, output: File) -> io::Result<()> {
         command.stdout(output.try_clone()?).stderr(output);
         self.child = Some(command.spawn()?);
         Ok(())
     }
 
-    /// Where its log is.
+    /// Returns the path of the log.
     pub fn log(&self) -> &Path {
         &self.log
     }
 
-    /// It was started and nobody has waited for its end.
+    /// Returns true if the process was started and `wait` has not been called since.
     pub fn is_known(&self) -> bool {
         self.child.is_some()
     }
 
-    /// Its exit status, if it has ended.
+    /// Returns the exit status if the process has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.as_mut()?.try_wait().ok()?
     }
 
-    /// The end of its log.
+    /// Returns the last eight lines of the log.
     pub fn last_words(&self) -> String {
         let text = fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(8)..].join("\n    ")
     }
 
-    /// Sends it a signal.
+    /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
         let child = self.child.as_ref();
         if let Some(pid) = child.and_then(|child| Pid::from_raw(child.id() as i32)) {
-            // It may have ended meanwhile: that is found out elsewhere.
+            // The process may already have exited. Callers detect that with `ended`.
             let _ = kill_process(pid, signal);
         }
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
+    ///
     /// # Errors
-    /// The system does not.
+    ///
+    /// Fails if the system call fails.
     pub fn wait(&mut self) -> io::Result<()> {
         match self.child.take() {
             Some(mut child) => child.wait().map(drop),
@@ -77,7 +81,7 @@ impl Drop for Process {
     }
 }
 
-/// A program that is to run in a network namespace, if one is given.
+/// Returns a command that runs `program`, inside `namespace` if one is given.
 pub fn command(namespace: Option<&Path>, program: impl AsRef<Path>) -> Command {
     let program = program.as_ref();
     match namespace {

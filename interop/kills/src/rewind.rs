@@ -1,6 +1,8 @@
-//! What a power failure does to a data directory: some of what no sync covered is taken back, after the journal that
-//! `disk.c` wrote. A file loses any of its unsynced sectors, each to any of the states it has had since; a directory loses
-//! the last of its unsynced changes.
+//! Simulates a power failure by undoing unsynced changes in a data directory, using the journal
+//! that `disk.c` wrote.
+//!
+//! Each unsynced sector of a file may revert to any state that it has had since the last sync. A
+//! directory loses a suffix of its unsynced changes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
@@ -12,23 +14,23 @@ use diwan_sim::Random;
 
 const SECTOR_BYTES: u64 = 512;
 
-/// What was at risk and what was lost.
+/// Counts of the unsynced changes and of those that were undone.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Losses {
-    /// Unsynced sectors whose older state differs.
+    /// Number of sectors with unsynced changes.
     pub sectors: u64,
-    /// Those that have an older state now.
+    /// Number of sectors that were reverted.
     pub sectors_lost: u64,
-    /// Files that have another length now.
+    /// Number of files whose length was reverted.
     pub lengths_lost: u64,
-    /// Unsynced changes of directories.
+    /// Number of unsynced directory changes.
     pub names: u64,
-    /// Those that were taken back.
+    /// Number of directory changes that were undone.
     pub names_lost: u64,
 }
 
 impl Losses {
-    /// Adds another power failure.
+    /// Adds the counts of another power failure.
     pub fn add(&mut self, other: Losses) {
         self.sectors += other.sectors;
         self.sectors_lost += other.sectors_lost;
@@ -38,14 +40,14 @@ impl Losses {
     }
 }
 
-/// How much of what is not durable is lost.
+/// The share of unsynced changes that is lost.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Share {
-    /// As if nothing but the process had failed.
+    /// No change is lost, as in a process crash.
     Nothing,
-    /// All of it.
+    /// All unsynced changes are lost.
     Everything,
-    /// Any part of it.
+    /// A random subset is lost.
     Some,
 }
 
@@ -75,7 +77,7 @@ enum NameChange {
 struct Journal {
     changes: BTreeMap<u64, Vec<Change>>,
     names: Vec<(u64, u64, NameChange)>,
-    /// By inode: the notes before this number are durable.
+    /// For each inode, the number of the first journal record that is not durable.
     durable: HashMap<u64, u64>,
 }
 
@@ -86,7 +88,7 @@ impl Journal {
 }
 
 impl Share {
-    /// Usually some.
+    /// Picks a random share, which is `Some` in 70% of the cases.
     pub fn any(random: &mut Random) -> Share {
         match random.below(10) {
             0 => Share::Nothing,
@@ -96,7 +98,8 @@ impl Share {
     }
 }
 
-/// Rewinds what lies in `root`, whose process is dead, and empties `beside`, where its journal is.
+/// Undoes unsynced changes in `root` and empties the journal directory `beside`. The process that
+/// wrote them must have exited.
 pub fn rewind(root: &Path, beside: &Path, share: Share, random: &mut Random) -> io::Result<Losses> {
     let journal = read(&fs::read(beside.join("journal"))?)?;
     let mut losses = Losses::default();
@@ -125,7 +128,7 @@ fn rewind_file(
 ) -> io::Result<()> {
     let file = File::options().read(true).write(true).open(path)?;
     let now = fs::read(path)?;
-    // By sector: its states, the newest first.
+    // The states of each sector, newest first.
     let mut states: BTreeMap<u64, Vec<Vec<u8>>> = BTreeMap::new();
     for change in unsynced.iter().rev() {
         let grown = change.new_length.saturating_sub(change.old_length);
@@ -202,7 +205,7 @@ fn rewind_names(
         }
     }
     losses.names += unsynced.values().sum::<u64>();
-    // By directory: how many of its changes are taken back, the last one first.
+    // Number of changes to undo in each directory, newest first.
     let mut lost: BTreeMap<u64, u64> = unsynced
         .into_iter()
         .map(|(directory, count)| {
@@ -219,7 +222,7 @@ fn rewind_names(
             continue;
         };
         *left -= 1;
-        // The root's own directory is no place of ours, but its entry for the root is.
+        // Include the parent of the root, because the root's own directory entry may be unsynced.
         let mut places = places(&[root, beside])?;
         if let Some(parent) = root.parent() {
             places.insert(fs::metadata(parent)?.ino(), parent.to_owned());
@@ -234,7 +237,7 @@ fn rewind_names(
     Ok(())
 }
 
-/// Takes a change of a directory back. False if it never came to it.
+/// Undoes a directory change. Returns false if the change was journaled but never executed.
 fn take_back(directory: &Path, beside: &Path, change: &NameChange) -> io::Result<bool> {
     let kept = |number: &u64| beside.join(number.to_string());
     let restore = |number: &u64, name: &Path| {
@@ -276,7 +279,7 @@ fn take_back(directory: &Path, beside: &Path, change: &NameChange) -> io::Result
     Ok(true)
 }
 
-/// Where each inode lies.
+/// Returns the path of each inode below `roots`.
 fn places(roots: &[&Path]) -> io::Result<HashMap<u64, PathBuf>> {
     let mut found = HashMap::new();
     let mut left: Vec<PathBuf> = roots.iter().map(|root| (*root).to_owned()).collect();
@@ -295,15 +298,10 @@ fn places(roots: &[&Path]) -> io::Result<HashMap<u64, PathBuf>> {
 }
 
 fn read(mut bytes: &[u8]) -> io::Result<Journal> {
-    let wrong = || {
-        io::Error::new(
-            io::ErrorKind::InvalidData,
-            "a journal that disk.c did not write",
-        )
-    };
+    let wrong = || io::Error::new(io::ErrorKind::InvalidData, "malformed disk.c journal");
     let mut journal = Journal::default();
     let mut number = 0;
-    // A note that is cut short is of a change that did not come to pass.
+    // A truncated record belongs to a change that was never executed.
     while let Some((length, rest)) = bytes.split_first_chunk::<4>() {
         let length = u32::from_le_bytes(*length) as usize;
         let Some((note, rest)) = rest.split_at_checked(length) else {

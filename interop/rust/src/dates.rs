@@ -1,4 +1,4 @@
-//! The little arithmetic of dates that the kitchen does.
+//! Date arithmetic for the `Kitchen` service.
 
 use diwan::hessian::{Duration, Instant, LocalDate, LocalDateTime, LocalTime};
 
@@ -28,7 +28,7 @@ pub(crate) fn next_day(date: &LocalDate) -> LocalDate {
     }
 }
 
-/// Around midnight.
+/// Adds one minute, wrapping at midnight.
 pub(crate) fn next_minute(time: &LocalTime) -> LocalTime {
     let minutes = (time.hour * 60 + time.minute + 1) % (24 * 60);
     LocalTime {

@@ -1,8 +1,5 @@
-//! One field of every kind, and every type of `java.time`.
-#![allow(
-    missing_docs,
-    reason = "the names say it; the Java classes are the specification"
-)]
+//! Test classes with a field of every Hessian type and of every `java.time` type.
+#![allow(missing_docs, reason = "the fields mirror the Java classes")]
 
 use std::collections::{HashMap, HashSet};
 
@@ -15,7 +12,7 @@ use diwan::hessian::{
 
 use crate::{Dish, Spice, Tool};
 
-/// A fresh one has null wherever Java allows it.
+/// An object with a field of every type. By default, every nullable field is null.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.diwan.interop.Everything")]
 pub struct Everything {

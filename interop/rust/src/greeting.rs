@@ -1,4 +1,5 @@
-//! Bare Bolt: the class name in the frame is what requests are told apart by, the content one Hessian value.
+//! A test service for Bolt without SOFARPC. The frame's class name identifies the request type, and
+//! the content is one Hessian value.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,13 +11,13 @@ use diwan::hessian::{Decode, Decoder, Dialect, Encode, Encoder, Throwable};
 use diwan::net::bolt::{CallError, Handler, Incoming, OwnedFrame, Peer, Responder};
 use diwan_bolt::{Frame, FrameWriter, Head, Kind, Status};
 
-/// Request and answer.
+/// The request and response type of the Bolt cases.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.diwan.interop.Greeting")]
 pub struct Greeting {
-    /// What is said.
+    /// A string, which the server reverses or interprets as a command.
     pub text: Option<String>,
-    /// A number.
+    /// A number, which the server increments.
     pub count: i32,
 }
 
@@ -26,16 +27,17 @@ const HESSIAN: u8 = 1;
 const CALL_BACK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Greeting {
-    /// Of a text and a number.
+    /// Creates a greeting.
     pub fn new(text: &str, count: i32) -> Self {
         let text = Some(text.to_owned());
         Self { text, count }
     }
 
-    /// Reads what a frame carries; what else it says, as text.
+    /// Decodes the greeting in a frame.
     ///
     /// # Errors
-    /// When the frame is a failure, or is no greeting.
+    ///
+    /// Fails if the frame is an error response or does not contain a greeting.
     pub fn read(frame: &Frame<'_>) -> Result<Self, String> {
         let mut decoder = Decoder::new(frame.content);
         match frame.head.kind {
@@ -61,9 +63,9 @@ impl Greeting {
     }
 }
 
-/// Calls with greetings on any connection.
+/// An extension trait for sending `Greeting` requests on a connection.
 pub trait GreetingCalls {
-    /// Sends a greeting in a frame like `head` and waits for the answer.
+    /// Sends a greeting with the frame header `head` and waits for the response.
     fn greet(
         &self,
         head: Head,
@@ -93,21 +95,22 @@ impl GreetingCalls for Peer {
     }
 }
 
-/// Answers greetings: the text backwards and the count plus one; some texts ask for more, as `Bolt.java` says.
+/// Responds to a greeting with the reversed text and the count plus one. Some values of the text
+/// are commands, which `Bolt.java` specifies.
 pub struct Greeter {
     oneway: Arc<AtomicI32>,
-    /// Answers as a client does that is called by the server.
+    /// True if this handler runs in a client and serves calls from the server.
     is_client: bool,
 }
 
 impl Greeter {
-    /// One of a server's, whose workers share a counter.
+    /// Creates a server handler. The server's workers share the counter of one-way requests.
     pub fn server(oneway: Arc<AtomicI32>) -> Rc<dyn Handler> {
         let is_client = false;
         Rc::new(Self { oneway, is_client })
     }
 
-    /// One of a client's.
+    /// Creates a client handler.
     pub fn client() -> Rc<dyn Handler> {
         Rc::new(Self {
             oneway: Arc::default(),
@@ -117,7 +120,7 @@ impl Greeter {
 }
 
 fn send(responder: &mut Responder, greeting: &Greeting) {
-    // A greeting is never too large.
+    // A greeting always fits into a frame.
     let _ = responder.send(Status::Success, CLASS, |writer| greeting.write(writer));
 }
 
@@ -175,7 +178,8 @@ impl Handler for Greeter {
                 responder.defer();
                 tokio::task::spawn_local(async move {
                     let question = Greeting::new("from the server", greeting.count);
-                    // In the protocol of the question: its other end may know no other.
+                    // Use the protocol version of the request, because the client may support no
+                    // other.
                     let timeout_ms = CALL_BACK_TIMEOUT.as_millis() as i32;
                     let head = Head {
                         kind: Kind::Request { timeout_ms },
@@ -196,7 +200,7 @@ impl Handler for Greeter {
     }
 }
 
-/// The head of a greeting in protocol 1, to be changed for others.
+/// Returns a Bolt v1 request header. Callers modify it for other versions.
 pub(crate) fn head(timeout: Duration) -> Head {
     Head::request(0, HESSIAN, timeout.as_millis() as i32)
 }

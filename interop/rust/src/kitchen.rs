@@ -1,4 +1,4 @@
-//! `com.diwan.interop.Kitchen`. What each answer is, stands in `Kitchen.java`.
+//! The `com.diwan.interop.Kitchen` interface. `Kitchen.java` specifies each response.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,8 +11,8 @@ use crate::{
     Dish, Drawer, Everything, KitchenException, LinkedList, Node, Spice, Tag, Times, Tool,
 };
 
-/// Every kind of value that crosses the wire. Almost every answer is computed from the argument, so that a server
-/// which hands the bytes back fails.
+/// A test service that covers every type on the wire. Almost every response is computed from the
+/// argument, so a server that only echoes bytes fails.
 #[diwan::service(interface = "com.diwan.interop.Kitchen", version = "1.0")]
 pub trait Kitchen {
     async fn not(&self, value: bool) -> bool;
@@ -33,7 +33,8 @@ pub trait Kitchen {
     async fn half_boxed_double(&self, value: Option<f64>) -> Option<f64>;
     async fn next_boxed_char(&self, value: Option<char>) -> Option<String>;
 
-    // Not async, as `slow` is: these two take a thread of the pool, which can be had by none or by all.
+    // This method and `slow` are blocking, so that they compete for the thread pool in the `busy`
+    // case.
     fn echo(&self, text: Option<String>) -> Option<String>;
     async fn reverse(&self, text: Option<String>) -> Option<String>;
     async fn utf16_length(&self, text: Option<String>) -> i32;
@@ -100,7 +101,7 @@ pub trait Kitchen {
     async fn exchange(&self, tool: Option<Tool>) -> Option<Tool>;
     async fn transform(&self, value: Option<Everything>) -> Option<Everything>;
     async fn pair(&self, first: Value<'static>, second: Value<'static>) -> Vec<Value<'static>>;
-    #[expect(clippy::too_many_arguments, reason = "as the Java method has them")]
+    #[expect(clippy::too_many_arguments, reason = "matches the Java method")]
     async fn join(
         &self,
         whole: i32,
@@ -119,7 +120,7 @@ pub trait Kitchen {
         reason: Option<String>,
         code: i32,
     ) -> Result<String, KitchenException>;
-    /// What it throws is declared nowhere.
+    /// Throws an undeclared exception.
     async fn burn(&self, what: Option<String>) -> Result<String, Throwable>;
     fn slow(&self, text: Option<String>, delay_ms: i64) -> Option<String>;
     #[rpc(oneway)]

@@ -1,8 +1,9 @@
-//! The services of the interop cases as Diwan offers and calls them; `interop/java` is their specification, and the
-//! README of `interop` says what is set against what.
+//! Diwan's implementation of the interop test services and their clients. `interop/java` is the
+//! specification, and `interop/README.md` lists the tested pairs.
 //!
-//! [`Kitchen`] has every kind of value, [`PbKitchen`] speaks protocol buffers, [`Greeting`] is the request of bare Bolt.
-//! [`cases`] calls any server of them.
+//! [`Kitchen`] covers every Hessian type, [`PbKitchen`] uses protocol buffers, and [`Greeting`] is
+//! the request for Bolt without SOFARPC. Start reading at [`cases`], which tests any server of
+//! these services.
 
 pub mod cases;
 mod dates;

@@ -1,8 +1,5 @@
-//! The classes of `com.diwan.interop` that travel, as the Java ones declare them.
-#![allow(
-    missing_docs,
-    reason = "the names say it; the Java classes are the specification"
-)]
+//! The data classes of `com.diwan.interop`, matching their Java declarations.
+#![allow(missing_docs, reason = "the fields mirror the Java classes")]
 
 use std::borrow::Cow;
 use std::fmt;
@@ -20,7 +17,7 @@ pub struct Item {
     pub name: Option<String>,
 }
 
-/// Fields of its own and of a superclass.
+/// A class with its own fields and inherited fields.
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.diwan.interop.Dish")]
 pub struct Dish {
@@ -42,7 +39,7 @@ pub enum Spice {
 }
 
 impl Spice {
-    /// The one declared after it.
+    /// Returns the next constant, wrapping around.
     pub fn next(self) -> Self {
         match self {
             Self::Salt => Self::Pepper,
@@ -52,7 +49,7 @@ impl Spice {
     }
 }
 
-/// An element of sets: equal by content.
+/// A set element that is compared by content.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Hessian)]
 #[hessian(class = "com.diwan.interop.Tag")]
 pub struct Tag {
@@ -60,7 +57,7 @@ pub struct Tag {
     pub weight: i32,
 }
 
-/// An interface; what travels is one of its classes.
+/// A Java interface. Values on the wire have one of its implementing classes.
 #[derive(Clone, Debug, PartialEq, Hessian)]
 #[hessian(class = "com.diwan.interop.Tool")]
 pub enum Tool {
@@ -81,7 +78,7 @@ pub struct Pan {
     pub lid: bool,
 }
 
-/// Its favourite may be one of its tools.
+/// A collection of tools. `favourite` may be the same object as one of `tools`.
 #[derive(Clone, Debug, Default, Hessian)]
 #[hessian(class = "com.diwan.interop.Drawer")]
 pub struct Drawer {
@@ -106,7 +103,7 @@ impl fmt::Display for KitchenException {
     }
 }
 
-/// `java.util.LinkedList`: where it is declared, a Java peer takes no other list.
+/// A `java.util.LinkedList`. A Java peer accepts no other list type where this one is declared.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LinkedList<T>(pub Vec<T>);
 

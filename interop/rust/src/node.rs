@@ -6,26 +6,27 @@ use std::fmt::Write;
 use diwan::Hessian;
 use diwan::hessian::{Shared, SharedRef};
 
-/// A vertex.
+/// A vertex of an object graph.
 #[derive(Clone, Debug, Default, Hessian)]
 #[hessian(class = "com.diwan.interop.Node")]
 pub struct Node {
-    /// Its label.
+    /// Label of the vertex.
     pub name: Option<String>,
-    /// One neighbour.
+    /// The successor.
     pub next: Option<Shared<Node>>,
-    /// Others.
+    /// Further neighbours.
     pub peers: Vec<Shared<Node>>,
 }
 
-/// Nodes of [`ring`]: as deep as the stack of a peer allows.
+/// Maximum size of a [`ring`], limited by the stack depth of the peers.
 const RING_MAX: i32 = 1000;
 
 fn address(node: &SharedRef<Node>) -> usize {
     std::ptr::from_ref::<Node>(node).addr()
 }
 
-/// Every node that can be reached: its peers backwards, its name with `'` at the end. The same graph otherwise.
+/// Returns a copy of the graph in which every node has its peers reversed and `'` appended to its
+/// name.
 pub fn swap_peers(start: &Shared<Node>) -> Option<Shared<Node>> {
     swapped(start, &mut HashMap::new())
 }
@@ -50,7 +51,7 @@ fn swapped(edge: &Shared<Node>, made: &mut HashMap<usize, Shared<Node>>) -> Opti
     Some(done)
 }
 
-/// How many different nodes can be reached.
+/// Returns the number of distinct nodes that are reachable from `start`.
 pub fn reach(start: &Shared<Node>) -> usize {
     let mut seen = HashMap::new();
     let mut open = vec![start.clone()];
@@ -63,7 +64,8 @@ pub fn reach(start: &Shared<Node>) -> usize {
     seen.len()
 }
 
-/// `size` nodes `0`, `1`, ... whose next leads around; each has its predecessor and itself as peers.
+/// Builds a ring of `size` nodes named `0`, `1` and so on. Each node has its predecessor and itself
+/// as peers.
 pub fn ring(size: i32) -> Option<Shared<Node>> {
     (1..=RING_MAX)
         .contains(&size)
@@ -88,7 +90,7 @@ fn segment(index: usize, size: usize, made: &mut Vec<Shared<Node>>) -> Shared<No
     done
 }
 
-/// The graph as text: a node met again is its number.
+/// Formats a graph. A node that was already visited is printed as its number.
 pub fn graph_text(start: Option<&Shared<Node>>) -> String {
     let mut out = String::new();
     write_edge(start, &mut HashMap::new(), &mut out);

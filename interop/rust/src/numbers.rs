@@ -1,8 +1,9 @@
-//! The arithmetic of Java's big numbers that the kitchen does, on their text.
+//! `BigDecimal` and `BigInteger` arithmetic for the `Kitchen` service, implemented on decimal
+//! strings.
 
 use diwan::hessian::{BigDecimal, BigInteger};
 
-/// The other sign; zero has none.
+/// Negates a decimal. Zero stays unsigned.
 pub(crate) fn negate(value: &BigDecimal) -> BigDecimal {
     let text = value.as_str();
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
@@ -16,7 +17,7 @@ pub(crate) fn negate(value: &BigDecimal) -> BigDecimal {
     BigDecimal::new(negated).unwrap_or_default()
 }
 
-/// Java's `toPlainString`: without exponent.
+/// Formats a decimal without an exponent, like Java's `toPlainString`.
 pub(crate) fn plain(value: &BigDecimal) -> String {
     let text = value.as_str();
     let Some((mantissa, exponent)) = text.split_once(['e', 'E']) else {
@@ -41,7 +42,7 @@ pub(crate) fn plain(value: &BigDecimal) -> String {
     }
 }
 
-/// By hand, digit by digit.
+/// Squares an integer by long multiplication.
 pub(crate) fn square(value: &BigInteger) -> BigInteger {
     let text = value.to_string();
     let digits: Vec<u32> = text

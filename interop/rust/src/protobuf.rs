@@ -1,4 +1,5 @@
-//! `com.diwan.interop.PbKitchen`: messages of `interop/proto/pb_kitchen.proto`, by hand.
+//! The `com.diwan.interop.PbKitchen` service. Its messages are written out from
+//! `interop/proto/pb_kitchen.proto` and not generated.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -7,45 +8,45 @@ use std::time::Duration;
 /// `CookRequest` and `CookReply`, which have the same fields.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Cook {
-    /// What is cooked.
+    /// A string field.
     #[prost(string, tag = "1")]
     pub dish: String,
-    /// How many.
+    /// An `int32` field.
     #[prost(int32, tag = "2")]
     pub portions: i32,
-    /// Any bytes.
+    /// A `bytes` field.
     #[prost(bytes = "vec", tag = "3")]
     pub raw: Vec<u8>,
-    /// Any texts.
+    /// A repeated string field.
     #[prost(string, repeated, tag = "4")]
     pub notes: Vec<String>,
-    /// Any counts.
+    /// A map field.
     #[prost(map = "string, int64", tag = "5")]
     pub counts: HashMap<String, i64>,
-    /// Weight.
+    /// A `double` field.
     #[prost(double, tag = "6")]
     pub weight_kg: f64,
-    /// Heat.
+    /// An enum field.
     #[prost(enumeration = "Heat", tag = "7")]
     pub heat: i32,
-    /// A side dish.
+    /// A nested message field.
     #[prost(message, optional, boxed, tag = "8")]
     pub side: Option<Box<Cook>>,
 }
 
-/// How hot.
+/// A test enum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Heat {
-    /// Not at all.
+    /// The default value.
     Cold = 0,
-    /// A little.
+    /// The middle value.
     Warm = 1,
-    /// Very.
+    /// The highest value.
     Hot = 2,
 }
 
-/// Why nothing is cooked. Protocol buffers carry its text alone.
+/// The error of `refuse`. With protocol buffers, only its message is transmitted.
 #[derive(Clone, Debug)]
 pub struct NotCooked(pub String);
 
@@ -55,22 +56,23 @@ impl fmt::Display for NotCooked {
     }
 }
 
-/// The kitchen over protocol buffers.
+/// A test service that uses protocol buffers.
 #[diwan::service(
     interface = "com.diwan.interop.PbKitchen",
     version = "1.0",
     codecs(protobuf)
 )]
 pub trait PbKitchen {
-    /// Dish backwards, one more portion, and so on as the proto file says.
+    /// Transforms every field as the proto file specifies. For example, it reverses `dish` and
+    /// increments `portions`.
     async fn cook(&self, request: Cook) -> Cook;
-    /// Always fails: `no DISH`.
+    /// Always fails with the message `no DISH`.
     async fn refuse(&self, request: Cook) -> Result<Cook, NotCooked>;
-    /// As `cook`, after as many milliseconds as there are portions.
+    /// Waits `portions` milliseconds and then responds like `cook`.
     async fn slow(&self, request: Cook) -> Cook;
 }
 
-/// The implementation.
+/// The implementation of the `PbKitchen` service.
 #[derive(Clone, Copy, Debug)]
 pub struct PbService;
 

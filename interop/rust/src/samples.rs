@@ -1,4 +1,4 @@
-//! Arguments for the calls, as `Samples.java` has them.
+//! Sample arguments, matching `Samples.java`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,31 +11,32 @@ use diwan_random::SplitMix64;
 
 use crate::{Cook, Dish, Drawer, Everything, Heat, Item, Knife, Node, Pan, Spice, Times, Tool};
 
-/// One, two, three and four bytes in UTF-8, a flag of two pairs, a combining accent, NUL and DEL.
+/// A string with UTF-8 sequences of one to four bytes, a flag of two surrogate pairs, a combining
+/// accent, NUL and DEL.
 pub const UNICODE: &str =
     "a\u{e9}\u{4e2d}\u{1f600}\u{1f1e8}\u{1f1f3}e\u{301}\0\u{7f}\u{7ff}\u{800}\u{ffff}";
 
-/// Numbers from a seed (splitmix64).
+/// A seeded SplitMix64 generator.
 #[derive(Clone, Debug)]
 pub struct Random(SplitMix64);
 
 impl Random {
-    /// Starts from a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self(SplitMix64::new(seed))
     }
 
-    /// Any number.
+    /// Returns a random number.
     pub fn number(&mut self) -> u64 {
         self.0.next_u64()
     }
 
-    /// A number below `bound`.
+    /// Returns a random number below `bound`.
     pub fn below(&mut self, bound: u32) -> u32 {
         (self.number() % u64::from(bound)) as u32
     }
 
-    /// Text of fewer than `chars_max` characters over all planes.
+    /// Returns a random string of fewer than `chars_max` characters from all Unicode planes.
     pub fn text(&mut self, chars_max: u32) -> String {
         (0..self.below(chars_max)).map(|_| self.letter()).collect()
     }
@@ -51,23 +52,24 @@ impl Random {
     }
 }
 
-/// More than 64k units; every chunk limit of the encoders falls into a surrogate pair for one of the two parities.
+/// Returns a string of more than 64k UTF-16 units. For one of the two values of `is_odd`, an
+/// encoder's chunk boundary falls inside a surrogate pair.
 pub fn long_text(is_odd: bool) -> String {
     let first = if is_odd { "x" } else { "" };
     format!("{first}{}\u{4e2d}\u{6587} end", "\u{1f600}".repeat(35_000))
 }
 
-/// Bytes that follow a rule.
+/// Returns `length` bytes in a fixed pattern.
 pub fn bytes(length: usize) -> Bytes {
     Bytes((0..length).map(|i| (i * 31 + (i >> 8)) as u8).collect())
 }
 
-/// A decimal number; 0 if the text is none.
+/// Parses a decimal number. Returns 0 if the string is invalid.
 pub fn decimal(text: &str) -> BigDecimal {
     BigDecimal::new(text).unwrap_or_default()
 }
 
-/// The n-th dish.
+/// Returns the sample dish with number `n`.
 pub fn dish(n: i32) -> Dish {
     Dish {
         price_cents: 100 * n + 99,
@@ -82,12 +84,12 @@ pub fn dish(n: i32) -> Dish {
     }
 }
 
-/// The first of them.
+/// Returns the first `count` sample dishes.
 pub fn dishes(count: i32) -> Vec<Option<Dish>> {
     (0..count).map(|n| Some(dish(n))).collect()
 }
 
-/// Everything but what is inside.
+/// Returns a sample with every field set. Its `inner` object has default values.
 pub fn everything(n: i32) -> Everything {
     Everything {
         flag: true,
@@ -132,22 +134,22 @@ pub fn everything(n: i32) -> Everything {
     }
 }
 
-/// A set of them.
+/// Collects the words into a set.
 pub fn words(words: &[&str]) -> HashSet<Option<String>> {
     words.iter().map(|word| Some((*word).to_owned())).collect()
 }
 
-/// A knife.
+/// Creates a knife.
 pub fn knife(length_cm: f64) -> Tool {
     Tool::Knife(Knife { length_cm })
 }
 
-/// A pan.
+/// Creates a pan.
 pub fn pan(diameter_cm: i32, lid: bool) -> Tool {
     Tool::Pan(Pan { diameter_cm, lid })
 }
 
-/// A drawer whose favourite is none of its tools.
+/// Returns a drawer whose favourite is not one of its tools.
 pub fn drawer(further: &[Tool]) -> Drawer {
     let tools = [
         Some(knife(20.25)),
@@ -162,7 +164,7 @@ pub fn drawer(further: &[Tool]) -> Drawer {
     }
 }
 
-/// Every type of `java.time`.
+/// Returns a sample with every `java.time` type.
 pub fn times() -> Times {
     let local = |nano| LocalDateTime {
         date: date(2020, 3, 27),
@@ -209,12 +211,12 @@ pub fn times() -> Times {
     }
 }
 
-/// A date.
+/// Creates a `LocalDate`.
 pub fn date(year: i32, month: i32, day: i32) -> LocalDate {
     LocalDate { year, month, day }
 }
 
-/// A time of day.
+/// Creates a `LocalTime`.
 pub fn time(hour: i32, minute: i32, second: i32, nano: i32) -> LocalTime {
     LocalTime {
         hour,
@@ -224,17 +226,17 @@ pub fn time(hour: i32, minute: i32, second: i32, nano: i32) -> LocalTime {
     }
 }
 
-/// An instant.
+/// Creates an `Instant`.
 pub fn instant(seconds: i64, nanos: i32) -> Instant {
     Instant { seconds, nanos }
 }
 
-/// A duration.
+/// Creates a `Duration`.
 pub fn duration(seconds: i64, nanos: i32) -> Duration {
     Duration { seconds, nanos }
 }
 
-/// a -> b -> c -> a with peers that are shared, and a peer that is the node itself.
+/// Returns the cycle a -> b -> c -> a. Some peers are shared, and one node is its own peer.
 pub fn cycle() -> Shared<Node> {
     let node = |name: &str, next: Shared<Node>, peers: Vec<Shared<Node>>| Node {
         name: Some(name.into()),
@@ -248,7 +250,7 @@ pub fn cycle() -> Shared<Node> {
     })
 }
 
-/// A node without neighbours.
+/// Returns a node without neighbours.
 pub fn lonely(name: &str) -> Shared<Node> {
     Shared::new(Node {
         name: Some(name.into()),
@@ -256,7 +258,7 @@ pub fn lonely(name: &str) -> Shared<Node> {
     })
 }
 
-/// A message with every field.
+/// Returns a protobuf message with every field set.
 pub fn cook() -> Cook {
     Cook {
         dish: "dish \u{83dc}\u{1f35c}".into(),

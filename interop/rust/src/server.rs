@@ -8,15 +8,16 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{KitchenServer, KitchenService, PbKitchenServer, PbService};
 
-/// What the case `deep` needs, and some more.
+/// Maximum nesting depth. The `deep` case needs 400.
 const DEPTH_MAX: u32 = 500;
 
-/// A server of the kitchen, its annex, the kitchen over protocol buffers, and the echo.
+/// Returns a server builder with two instances of `Kitchen`, and with `PbKitchen` and `Echo`.
 pub fn server(addr: impl Into<String>) -> ServerBuilder {
     let annex = KitchenServer::new(KitchenService::default());
     Server::builder(addr)
         .publish(KitchenServer::new(KitchenService::default()))
-        // Its own counter: a server that ignores the unique id is found out.
+        // The second instance has its own counter, so the tests detect a server that ignores the
+        // unique ID.
         .publish(Published::from(annex).unique_id("annex"))
         .publish(PbKitchenServer::new(PbService))
         .publish(EchoServer::new(EchoService))
@@ -26,12 +27,15 @@ pub fn server(addr: impl Into<String>) -> ServerBuilder {
         })
 }
 
-/// What the original allows requests to end.
+/// Time for requests in flight to finish during shutdown, as in SOFARPC.
 const STOP_WITHIN: Duration = Duration::from_secs(20);
 
-/// Says where it listens, serves until SIGTERM, stops and says so.
+/// Prints the server's address, serves until SIGTERM, and prints `stopped` after a graceful
+/// shutdown.
+///
 /// # Errors
-/// There are no signals.
+///
+/// Fails if the signal handler cannot be installed.
 pub async fn until_terminated(server: Server) -> std::io::Result<()> {
     let mut terminated = signal(SignalKind::terminate())?;
     println!("listening on {}", server.local_addr());

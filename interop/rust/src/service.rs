@@ -1,4 +1,4 @@
-//! The answers of the kitchen.
+//! The implementation of the `Kitchen` service.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
@@ -20,7 +20,7 @@ use crate::{
 
 const DAY_MS: i64 = 86_400_000;
 
-/// The implementation, which the client uses, too, to know what to expect.
+/// The implementation of `Kitchen`. The client also uses it to compute the expected responses.
 #[derive(Debug, Default)]
 pub struct KitchenService {
     counter: AtomicI64,

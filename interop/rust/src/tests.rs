@@ -1,4 +1,4 @@
-//! Every case of the interop tests without foreign peers.
+//! Runs every interop case between Diwan's own client and server.
 
 use crate::cases::{Remote, Run, kitchen};
 use crate::server;

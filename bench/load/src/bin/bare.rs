@@ -1,6 +1,8 @@
-//! The floor: a single-threaded responder on the bare system calls. It finds the frames of a Bolt v1 stream by their
-//! lengths, looks at nothing else, and answers each with the same bytes and the request's id. What a server costs
-//! above this is the server.
+//! A baseline Bolt v1 server: one thread that uses system calls directly.
+//!
+//! The server splits the stream into frames by their lengths and does not parse them further. It
+//! responds to each frame with the same bytes and the request's ID. Its cost is the lower bound for
+//! a real server.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind, Read, Write};
@@ -19,7 +21,7 @@ struct Connection {
 fn main() -> io::Result<()> {
     let mut arguments = std::env::args().skip(1);
     let (Some(addr), Some(answer_file)) = (arguments.next(), arguments.next()) else {
-        eprintln!("bare HOST:PORT ANSWER_FILE");
+        eprintln!("usage: bare HOST:PORT RESPONSE_FILE");
         std::process::exit(2);
     };
     let answer = std::fs::read(answer_file)?;
@@ -27,14 +29,14 @@ fn main() -> io::Result<()> {
     listener.set_nonblocking(true)?;
     println!("listening on {addr}");
 
-    // SAFETY: plain system calls on descriptors that live as long as the loop.
+    // SAFETY: `epoll_create1` has no preconditions.
     let epoll = unsafe { libc::epoll_create1(0) };
     watch(epoll, listener.as_raw_fd());
     let mut connections: HashMap<i32, Connection> = HashMap::new();
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut events = [libc::epoll_event { events: 0, u64: 0 }; 256];
     loop {
-        // SAFETY: `events` has room for as many as the call is told.
+        // SAFETY: the length passed is the length of `events`.
         let count =
             unsafe { libc::epoll_wait(epoll, events.as_mut_ptr(), events.len() as i32, -1) };
         for event in &events[..count.max(0) as usize] {
@@ -70,7 +72,7 @@ fn watch(epoll: i32, descriptor: i32) {
 }
 
 impl Connection {
-    /// One read, one write; false when the connection is over.
+    /// Reads once and writes the responses. Returns false if the connection is closed.
     fn turn(&mut self, buffer: &mut [u8], answer: &[u8]) -> bool {
         match self.stream.read(buffer) {
             Ok(0) => return false,
@@ -90,7 +92,7 @@ impl Connection {
         while written < self.answers.len() {
             match self.stream.write(&self.answers[written..]) {
                 Ok(count) => written += count,
-                // The load generator reads all the time: its buffer is free again in a moment.
+                // The load generator reads continuously, so the socket will be writable again soon.
                 Err(error) if error.kind() == ErrorKind::WouldBlock => std::thread::yield_now(),
                 Err(_) => return false,
             }

@@ -1,10 +1,13 @@
-//! Jobs that are due all the time, and an executor that does nothing: how many runs a second, how late, at which price.
+//! Load generator for the job scheduler. It creates frequent jobs and a no-op executor, and reports
+//! runs per second, dispatch delay and the node's CPU time.
+//!
+//! With `--created`, the jobs must already exist. Use it with `--grid-ms 1000` for a scheduler that
+//! dispatches on whole seconds.
 //!
 //! ```text
 //! jobload --admin 127.0.0.1:8790 --listen 127.0.0.1:8080 --pid PID [--jobs 1000] [--every-ms 100] [--seconds 10]
-//! jobload ... --armed 1000000      arms as many timers instead, and tells the memory
+//! jobload ... --armed 1000000      schedules this many timers and reports memory usage
 //! ```
-//! With `--created` the jobs are there already: of another admin, that sends on the grid of a second (`--grid-ms 1000`).
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -19,15 +22,15 @@ use diwan_load::process;
 
 #[derive(Clone, Parser)]
 struct Arguments {
-    /// The node's administration
+    /// Address of the node's admin API
     #[arg(long, default_value = "127.0.0.1:8790")]
     admin: String,
-    /// The node's port for executors
+    /// Address of the node's port for executors
     #[arg(long, default_value = "127.0.0.1:8080")]
     listen: String,
     #[arg(long, default_value = "")]
     token: String,
-    /// The node's process
+    /// Process ID of the node
     #[arg(long)]
     pid: u32,
     #[arg(long, default_value_t = 1_000)]
@@ -36,18 +39,18 @@ struct Arguments {
     every_ms: u32,
     #[arg(long, default_value_t = 10)]
     seconds: u64,
-    /// Jobs that are due in a year
+    /// Create this many jobs that are due in the far future, and report memory usage
     #[arg(long)]
     armed: Option<u32>,
-    /// The jobs exist
+    /// Use existing jobs instead of creating them
     #[arg(long)]
     created: bool,
-    /// Due times are multiples of this
+    /// Measure the delay from the last multiple of this interval, in milliseconds
     #[arg(long)]
     grid_ms: Option<u64>,
 }
 
-/// Connections over which jobs are created.
+/// Number of connections used to create jobs.
 const CREATORS: u32 = 256;
 
 fn main() -> ExitCode {
@@ -66,7 +69,7 @@ fn run(arguments: &Arguments) -> Result<(), String> {
         let (before, began) = (process::rss_mb(arguments.pid)?, Instant::now());
         create(arguments, count, "{\"at\":\"2099-01-01T00:00:00Z\"}")?;
         println!(
-            "{count} timers armed in {:.1} s: {:.0} MiB, {before:.0} before",
+            "{count} timers scheduled in {:.1} s: {:.0} MiB, {before:.0} MiB before",
             began.elapsed().as_secs_f64(),
             process::rss_mb(arguments.pid)?
         );
@@ -81,7 +84,7 @@ fn run(arguments: &Arguments) -> Result<(), String> {
         let schedule = format!("{{\"every_ms\":{}}}", arguments.every_ms);
         create(arguments, arguments.jobs, &schedule)?;
     }
-    // The first ones come at once.
+    // Skip the initial burst of runs.
     thread::sleep(Duration::from_secs(3));
     drop(executor.take());
     let (cpu, began) = (process::cpu_us(arguments.pid)?, Instant::now());
@@ -97,7 +100,8 @@ fn run(arguments: &Arguments) -> Result<(), String> {
         late.record(late_us * 1_000);
     }
     println!(
-        "{:.0} runs/s, late p50 {:.1} ms, p99 {:.1} ms, at most {:.1} ms; {:.1} us of the node a run, {:.2} cores, {:.0} MiB",
+        "{:.0} runs/s, delay p50 {:.1} ms, p99 {:.1} ms, max {:.1} ms; {:.1} us of node CPU \
+         per run, {:.2} cores, {:.0} MiB",
         runs.len() as f64 / passed,
         late.quantile_us(0.5) / 1e3,
         late.quantile_us(0.99) / 1e3,

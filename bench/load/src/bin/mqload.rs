@@ -1,10 +1,11 @@
-//! Messages in batches from several connections, over RocketMQ's remoting protocol: how many a second, how late, at which price.
+//! Load generator for the message queue. It sends batches from several connections over RocketMQ's
+//! remoting protocol, and reports messages per second, latency and the node's CPU time.
 //!
 //! ```text
 //! mqload --pid PID [--broker 127.0.0.1:10911] [--bytes 128] [--batch 64] [--connections 4] [--in-flight 8] [--seconds 10]
-//! mqload --pid PID --consume --rate 10000      from send to receipt, with one consumer for each queue
+//! mqload --pid PID --consume --rate 10000      end-to-end latency, with one consumer per queue
 //! mqload --pid PID --fill 10000000 --queues 1000
-//! mqload --until-served                        started together with a node: how long until it answers
+//! mqload --until-served                        time until a starting node responds
 //! ```
 
 use std::io::{self, Read as _, Write as _};
@@ -29,42 +30,42 @@ use sha1::Sha1;
 struct Arguments {
     #[arg(long, default_value = "127.0.0.1:10911")]
     broker: String,
-    /// The node's process
+    /// Process ID of the node
     #[arg(long, default_value_t = 0)]
     pid: u32,
-    /// Of a message's body
+    /// Size of a message body, in bytes
     #[arg(long, default_value_t = 128)]
     bytes: usize,
-    /// Messages of one request
+    /// Messages per request
     #[arg(long, default_value_t = 64)]
     batch: usize,
     #[arg(long, default_value_t = 4)]
     connections: u32,
-    /// Requests on their way on each connection
+    /// Requests in flight per connection
     #[arg(long, default_value_t = 8)]
     in_flight: usize,
     #[arg(long, default_value_t = 8)]
     queues: u32,
     #[arg(long, default_value_t = 10)]
     seconds: u64,
-    /// Messages a second in all; as many as the node takes if it is left out
+    /// Total messages per second [default: unlimited]
     #[arg(long)]
     rate: Option<u64>,
-    /// Consume them, too
+    /// Also consume the messages
     #[arg(long)]
     consume: bool,
-    /// Send so many and end
+    /// Send this many messages and exit
     #[arg(long)]
     fill: Option<u64>,
-    /// Wait until the node answers, and tell how long that was
+    /// Wait until the node responds, and print the time that took
     #[arg(long)]
     until_served: bool,
-    /// Sign every request with the access key `load`, which has this secret
+    /// Sign every request with the access key `load` and this secret
     #[arg(long)]
     secret: Option<String>,
 }
 
-/// Room for what is read at once.
+/// Size of the read buffer, in bytes.
 const READ_BYTES: usize = 64 << 10;
 
 struct Connection {
@@ -153,7 +154,7 @@ fn now_ns() -> u64 {
     since.map_or(0, |since| since.as_nanos() as u64)
 }
 
-/// What the threads have in common.
+/// State shared by the producer and consumer threads.
 struct Shared {
     arguments: Arguments,
     topic: String,
@@ -171,7 +172,7 @@ impl Shared {
     }
 }
 
-/// A body of a request: messages whose bodies begin with the time.
+/// Encodes a batch of messages. Each message body starts with the send time.
 fn batch(arguments: &Arguments, first: u128) -> Vec<u8> {
     let mut out = Vec::with_capacity(arguments.batch * (arguments.bytes + 80));
     for number in (first..).take(arguments.batch) {
@@ -194,7 +195,7 @@ fn produce(shared: &Shared, number: u32) -> io::Result<()> {
     let mut connection = Connection::open(arguments)?;
     let mut began = std::collections::VecDeque::new();
     let mut answers = Histogram::new();
-    // Each run and each connection has ids of its own.
+    // Message IDs are unique across runs and connections.
     let mut next = u128::from(now_ns()) << 48 | u128::from(number) << 40;
     let (start, mut requests) = (Instant::now(), 0_u64);
     let connections = u64::from(arguments.connections);
@@ -307,12 +308,18 @@ fn until_served(arguments: &Arguments) -> Result<(), String> {
         let asked = Connection::open(arguments)
             .and_then(|mut connection| connection.ask(code::GET_ROUTEINFO_BY_TOPIC, &route));
         if asked.is_ok() {
-            println!("served after {:.0} ms", began.elapsed().as_secs_f64() * 1e3);
+            println!(
+                "first response after {:.0} ms",
+                began.elapsed().as_secs_f64() * 1e3
+            );
             return Ok(());
         }
         thread::sleep(Duration::from_millis(1));
     }
-    Err(format!("{} does not answer", arguments.broker))
+    Err(format!(
+        "timed out waiting for a response from {}",
+        arguments.broker
+    ))
 }
 
 fn run(arguments: Arguments) -> Result<(), String> {
@@ -372,7 +379,8 @@ fn run(arguments: Arguments) -> Result<(), String> {
     };
     let [middle, late] = quantiles(&shared.answers);
     println!(
-        "{:.0} messages/s of {} B in batches of {}, answered after p50 {middle:.2} ms, p99 {late:.2} ms; {:.2} us of the node a message, {:.0} MiB",
+        "{:.0} messages/s of {} B in batches of {}, response time p50 {middle:.2} ms, p99 \
+         {late:.2} ms; {:.2} us of node CPU per message, {:.0} MiB",
         sent as f64 / passed,
         arguments.bytes,
         arguments.batch,
@@ -382,7 +390,7 @@ fn run(arguments: Arguments) -> Result<(), String> {
     if arguments.consume {
         let [middle, late] = quantiles(&shared.arrivals);
         let received = shared.received.load(Relaxed);
-        println!("{received} received, from send to receipt p50 {middle:.2} ms, p99 {late:.2} ms");
+        println!("{received} received, end-to-end latency p50 {middle:.2} ms, p99 {late:.2} ms");
     }
     Ok(())
 }

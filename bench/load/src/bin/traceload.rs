@@ -1,5 +1,6 @@
-//! Spans for a node, as OpenTelemetry's libraries send them: how many a second are stored and synced, at which price, in how many bytes; then
-//! how long it takes to find traces among them.
+//! Load generator for the trace store. It sends spans as OpenTelemetry's libraries do, and reports
+//! the spans stored per second, the node's CPU time and the disk usage. It then measures the
+//! latency of trace queries.
 //!
 //! ```text
 //! traceload --pid PID [--otlp 127.0.0.1:4318] [--jaeger 127.0.0.1:16686] [--data diwan-data/observe] [--spans 1000000]
@@ -20,26 +21,26 @@ use prost::Message as _;
 
 #[derive(Clone, Parser)]
 struct Arguments {
-    /// The node's port for OTLP over HTTP
+    /// Address of the node's OTLP/HTTP port
     #[arg(long, default_value = "127.0.0.1:4318")]
     otlp: String,
-    /// Its port for Jaeger's clients
+    /// Address of the node's Jaeger query port
     #[arg(long, default_value = "127.0.0.1:16686")]
     jaeger: String,
-    /// Where it keeps traces: their bytes are counted
+    /// The node's trace directory, for measuring disk usage
     #[arg(long)]
     data: Option<PathBuf>,
-    /// The node's process
+    /// Process ID of the node
     #[arg(long)]
     pid: u32,
     #[arg(long, default_value_t = 1_000_000)]
     spans: u64,
-    /// In one request
+    /// Spans per request
     #[arg(long, default_value_t = 5_000)]
     batch: u64,
     #[arg(long, default_value_t = 8)]
     connections: u64,
-    /// Traces that are asked for, and searches
+    /// Number of trace lookups, and of searches
     #[arg(long, default_value_t = 1_000)]
     questions: u64,
 }
@@ -73,7 +74,7 @@ fn run(arguments: &Arguments) -> Result<(), String> {
     );
     let spans = arguments.spans as f64;
     println!(
-        "{:.0} spans/s stored and synced, {:.2} us of the node each: {:.0} spans/s and core; {:.0} MiB",
+        "{:.0} spans/s stored and synced, {:.2} us of node CPU each: {:.0} spans/s per core; {:.0} MiB",
         spans / passed,
         cpu as f64 / spans,
         spans / (cpu as f64 / 1e6),
@@ -81,12 +82,12 @@ fn run(arguments: &Arguments) -> Result<(), String> {
     );
     if let Some(data) = &arguments.data {
         let bytes = bytes_in(data).saturating_sub(bytes);
-        println!("{:.1} bytes a span", bytes as f64 / spans);
+        println!("{:.1} bytes per span", bytes as f64 / spans);
     }
     ask(arguments)
 }
 
-/// Requests with every so-manieth trace.
+/// Sends this connection's share of the traces.
 fn send(arguments: &Arguments, sender: u64) -> std::io::Result<()> {
     let mut connection = Connection::open(&arguments.otlp)?;
     let headers = "Content-Type: application/x-protobuf\r\n";
@@ -133,7 +134,7 @@ fn ask(arguments: &Arguments) -> Result<(), String> {
         );
         Ok::<(), String>(())
     };
-    time("trace by its id", &|question| {
+    time("trace by ID", &|question| {
         let trace = question.wrapping_mul(7_919) % traces;
         format!("/api/traces/{}", to_hex(&trace_id(trace)))
     })?;

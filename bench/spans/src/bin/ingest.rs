@@ -1,4 +1,5 @@
-//! What a span of OTLP costs the node that stores it, without the network: decoded alone, then stored and synced. Processor time of the whole process.
+//! Measures the CPU time that a node spends on an OTLP span, without the network. It measures
+//! decoding alone, and then decoding, storing and syncing. Times cover all threads of the process.
 //!
 //! ```text
 //! cargo run --release --bin ingest [ROUNDS]
@@ -16,20 +17,20 @@ use rustix::time::{ClockId, clock_gettime};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Requests of a round, which wait together as those of so many connections do.
+/// Number of concurrent requests, which simulates as many connections.
 const REQUESTS: u64 = 8;
 const TURNS: u64 = 10;
-/// Traces of a request, of a span for each service.
+/// Traces per request. Each trace has one span per service.
 const TRACES: u64 = 1_000;
 const ROUNDS: usize = 7;
 
-/// A request as `traceload` makes it.
+/// Builds the same request as `traceload`.
 fn request(number: u64) -> Bytes {
     let traces = number * TRACES..(number + 1) * TRACES;
     diwan_load::spans::request(traces, 1_700_000_000_000_000_000 + number).encode_to_vec().into()
 }
 
-/// Of all threads of this process.
+/// Returns the CPU time of all threads of this process, in nanoseconds.
 fn cpu_ns() -> f64 {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     time.tv_sec as f64 * 1e9 + time.tv_nsec as f64
@@ -63,7 +64,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
         stored.push((cpu_ns() - began) / spans);
         if round == 0 {
-            println!("{:.1} bytes a span", store.size().bytes as f64 / spans);
+            println!("{:.1} bytes per span", store.size().bytes as f64 / spans);
         }
         store.stop();
         std::fs::remove_dir_all(directory.join(round.to_string()))?;
@@ -72,7 +73,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for (what, mut each) in [("decoded", decoded), ("decoded, stored and synced", stored)] {
         each.sort_by(f64::total_cmp);
         let ns = each[each.len() / 2];
-        println!("{what}: {ns:.0} ns a span ({:.0} to {:.0}), {:.0} a second and core", each[0], each[each.len() - 1], 1e9 / ns);
+        println!("{what}: {ns:.0} ns per span ({:.0} to {:.0}), {:.0} spans/s per core", each[0], each[each.len() - 1], 1e9 / ns);
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The two ends of a proxy measurement that `rpcload` does not have: an upstream that answers at once on three wires, and a load
+//! Peers for proxy benchmarks: an upstream that responds immediately in three protocols, and a load
 //! generator for HTTP/1.
 
 mod http;
@@ -9,19 +9,20 @@ use clap::Parser;
 
 #[derive(Parser)]
 enum Arguments {
-    /// Answers Bolt v1, Dubbo2 and HTTP/1 requests
+    /// Respond to Bolt v1, Dubbo2 and HTTP/1 requests
     Upstream {
         addr: String,
-        /// Of each answer's body
+        /// Size of each response body, in bytes
         #[arg(default_value_t = 1024)]
         bytes: usize,
     },
-    /// GET / on each connection, one after the other; one JSON line as rpcload's. A second of warm-up is not counted
+    /// Send sequential GET requests on each connection and print one JSON line, as rpcload does.
+    /// The first second is warm-up
     Http {
         addr: String,
         connections: usize,
         seconds: u64,
-        /// The proxy
+        /// Process ID of the proxy
         pid: u32,
     },
 }

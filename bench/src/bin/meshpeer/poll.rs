@@ -1,4 +1,4 @@
-//! Level-triggered epoll over sockets that are known by a number.
+//! Level-triggered epoll for sockets that are identified by a token.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -22,7 +22,7 @@ impl Poll {
         )?)
     }
 
-    /// Whether the socket is also to be reported when it can be written.
+    /// Sets whether the socket is also reported when it is writable.
     pub(crate) fn writes(&self, socket: &impl AsFd, token: u64, wanted: bool) -> io::Result<()> {
         let events = if wanted {
             EventFlags::IN | EventFlags::OUT
@@ -37,7 +37,8 @@ impl Poll {
         )?)
     }
 
-    /// Tokens of the sockets that are ready; none is waited for longer than this, if it is said.
+    /// Waits until a socket is ready or the timeout expires, and stores the tokens of the ready
+    /// sockets in `ready`.
     pub(crate) fn wait(&self, timeout_ms: Option<i64>, ready: &mut Vec<u64>) -> io::Result<()> {
         let timeout = timeout_ms.map(|ms| Timespec {
             tv_sec: ms / 1000,

@@ -1,4 +1,4 @@
-//! Many connections on one thread.
+//! An event loop for many Bolt connections on one thread.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::SocketAddr;
@@ -13,12 +13,12 @@ use mio::{Events, Interest, Poll, Token};
 use crate::Outcome;
 
 pub(crate) const CODEC: Codec = Codec::Hessian(Dialect::Draft);
-/// A connection.
+/// A connection and its buffers.
 pub(crate) struct Link {
     pub(crate) stream: TcpStream,
     input: Vec<u8>,
     pub(crate) output: Vec<u8>,
-    /// What comes is read and counts for nothing.
+    /// If true, received data is discarded.
     pub(crate) deaf: bool,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct Links {
     next_id: u32,
 }
 
-/// What came over a connection.
+/// A received frame.
 pub(crate) enum Came<'a> {
     Answer,
     Request(&'a Frame<'a>),
@@ -97,7 +97,8 @@ impl Links {
         Ok(())
     }
 
-    /// Waits for what comes, and acknowledges pushes. Connections that came, for whom this listens.
+    /// Polls once, passes each received frame to `came`, and writes pending output. Returns true if
+    /// the listener has new connections.
     pub(crate) fn turn(
         &mut self,
         timeout: Duration,
@@ -131,7 +132,7 @@ impl Links {
                 })?;
                 link.input.drain(..taken);
                 if link.input.is_empty() {
-                    // Idle connections take no room here.
+                    // Release the buffer, so that idle connections use no memory.
                     link.input = Vec::new();
                 }
                 if count < self.buffer.len() {
@@ -152,7 +153,8 @@ impl Links {
         Ok(arrivals)
     }
 
-    /// As long as a client of the registry would: acknowledges pushes; `pushed` is told them, and says whether that is enough.
+    /// Processes frames until `enough` returns true. Responses are reported to `answered`. Pushes
+    /// are passed to `pushed` and acknowledged.
     pub(crate) fn until(
         &mut self,
         mut answered: impl FnMut(usize),
@@ -162,7 +164,7 @@ impl Links {
         let deadline = Instant::now() + Duration::from_secs(300);
         while !enough() {
             if Instant::now() > deadline {
-                return Err("it did not come within 300 s".into());
+                return Err("timed out after 300 s waiting for the registry".into());
             }
             self.turn(Duration::from_millis(100), |link, what, out| match what {
                 Came::Answer => answered(link),
@@ -187,7 +189,7 @@ pub(crate) fn frame(
     writer.finish().map_err(io::Error::other)
 }
 
-/// All frames at the front of `input`; how many bytes they take.
+/// Passes each complete frame at the start of `input` to `came`, and returns their total length.
 pub(crate) fn frames(input: &[u8], mut came: impl FnMut(&Frame<'_>)) -> io::Result<usize> {
     let mut taken = 0;
     while taken < input.len() {
@@ -197,7 +199,7 @@ pub(crate) fn frames(input: &[u8], mut came: impl FnMut(&Frame<'_>)) -> io::Resu
                 taken += bytes;
             }
             Ok(Decoded::Incomplete { .. }) => break,
-            other => return Err(io::Error::other(format!("no frame: {other:?}"))),
+            other => return Err(io::Error::other(format!("invalid frame: {other:?}"))),
         }
     }
     Ok(taken)

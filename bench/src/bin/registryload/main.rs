@@ -1,6 +1,8 @@
-//! Clients of a registry, thousands of them on one thread: what a change costs the server, how long it takes until everybody knows
-//! it, how much is held in how little memory. `raw` is the peer to compare with: a bare epoll loop that writes a frame of the
-//! same bytes to everybody and reads the acknowledgements, and does nothing else.
+//! Simulates thousands of registry clients on one thread. It measures the server's CPU time per
+//! change, the time until all subscribers have a change, and memory usage.
+//!
+//! The `raw` subcommand is the baseline server: an epoll loop that only writes an equally long
+//! frame to every subscriber and reads the acknowledgements.
 
 mod links;
 mod raw;
@@ -19,13 +21,13 @@ use requests::{count, publisher, stamp_of, stamped, subscriber};
 
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
-/// Loads a registry.
+/// Generates load for a registry.
 #[derive(Parser)]
 struct Arguments {
-    /// Where the registry's session port is
+    /// Address of the registry's session port
     #[arg(long, default_value = "127.0.0.1:9600")]
     connect: SocketAddr,
-    /// Its process: CPU and memory are read from /proc
+    /// Process ID of the registry, for reading CPU time and memory usage from /proc
     #[arg(long)]
     pid: Option<u32>,
     #[command(subcommand)]
@@ -34,79 +36,80 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum What {
-    /// One change after the other, until all subscribers have acknowledged it
+    /// Publish changes one at a time, and wait until all subscribers have acknowledged each
     Change {
-        /// On a connection each
+        /// Number of subscribers, each with its own connection
         #[arg(long, default_value_t = 1)]
         subscribers: usize,
-        /// How many changes
+        /// Number of changes
         #[arg(long, default_value_t = 100)]
         changes: usize,
-        /// Between two
+        /// Pause between changes, in milliseconds
         #[arg(long, default_value_t = 700)]
         pause_ms: u64,
-        /// Of what is published
+        /// Size of the published data, in bytes
         #[arg(long, default_value_t = 200)]
         bytes: usize,
     },
-    /// Registrations in a row, many on the way at once
+    /// Measure the throughput of pipelined registrations
     Rate {
-        /// Connections
+        /// Number of connections
         #[arg(long, default_value_t = 8)]
         connections: usize,
-        /// Registrations in all
+        /// Total number of registrations
         #[arg(long, default_value_t = 500_000)]
         registrations: usize,
-        /// Of what is published
+        /// Size of the published data, in bytes
         #[arg(long, default_value_t = 200)]
         bytes: usize,
     },
-    /// Publishers and subscribers of services of their own on one connection, each when the one before is answered, as the Java client sends them
+    /// Register a publisher and a subscriber per service sequentially on one connection, as the
+    /// Java client does
     Serial {
-        /// Both kinds together
+        /// Total number of publishers and subscribers
         #[arg(long, default_value_t = 1_000)]
         registrations: usize,
-        /// Of what is published
+        /// Size of the published data, in bytes
         #[arg(long, default_value_t = 200)]
         bytes: usize,
     },
-    /// Much that is held
+    /// Measure memory usage with many registrations
     Hold {
-        /// Connections
+        /// Number of connections
         #[arg(long, default_value_t = 15_000)]
         connections: usize,
-        /// Publishers in all
+        /// Total number of publishers
         #[arg(long, default_value_t = 1_000_000)]
         publishers: usize,
-        /// Subscribers in all
+        /// Total number of subscribers
         #[arg(long, default_value_t = 1_500_000)]
         subscribers: usize,
-        /// Services that they are of
+        /// Number of services
         #[arg(long, default_value_t = 100_000)]
         services: usize,
-        /// Of what is published
+        /// Size of the published data, in bytes
         #[arg(long, default_value_t = 200)]
         bytes: usize,
     },
-    /// Instances that are replaced one after the other, all of them
+    /// Simulate a rolling restart of all instances
     Restart {
-        /// Services
+        /// Number of services
         #[arg(long, default_value_t = 100)]
         services: usize,
-        /// Instances of each, on a connection for all services
+        /// Instances per service. Each connection publishes one instance of every service
         #[arg(long, default_value_t = 800)]
         instances: usize,
-        /// On a connection each, of one service
+        /// Number of subscribers, each with its own connection and one service
         #[arg(long, default_value_t = 2_000)]
         subscribers: usize,
-        /// How long it takes to replace them
+        /// Duration of the rolling restart, in seconds
         #[arg(long, default_value_t = 20)]
         seconds: u64,
-        /// Of what is published
+        /// Size of the published data, in bytes
         #[arg(long, default_value_t = 200)]
         bytes: usize,
     },
-    /// Not a client: the bare server to compare with
+    /// Run the baseline server instead of a client
     Raw,
 }
 
@@ -230,7 +233,7 @@ fn change(
         links.flush(publishing)?;
         links.until(|_| {}, seen(change), || told.get() == subscribers)?;
         millis.push(began.elapsed().as_secs_f64() * 1e3);
-        // What the server has to do with the last acknowledgements belongs to it.
+        // Include the CPU time that the server spends on the last acknowledgements.
         std::thread::sleep(Duration::from_millis(20));
         cpu += server_cpu_us(arguments) - cpu_before;
         own_cpu += own_cpu_us() - own_before;
@@ -251,10 +254,10 @@ fn change(
     Ok(())
 }
 
-/// Registrations on their way on all connections together.
+/// Maximum number of registrations in flight across all connections.
 const WINDOW: usize = 20_000;
 
-/// Sends what `next` gives for each connection, until all of it is answered.
+/// Sends `total` requests from `next` over the connections, and waits for all responses.
 fn load(
     links: &mut Links,
     connections: usize,
@@ -341,7 +344,7 @@ fn serial(arguments: &Arguments, registrations: usize, bytes: usize) -> Outcome 
         }
         waited += sent.elapsed();
     }
-    // The last push, and what the server has to do with its acknowledgement.
+    // Wait for the last push and for the server to process its acknowledgement.
     let end = Instant::now() + Duration::from_millis(50);
     while Instant::now() < end {
         links.turn(Duration::from_millis(10), |_, what, out| {
@@ -392,7 +395,7 @@ fn hold(
         subscriber(&service, number)
     })?;
     say("subscribed", began);
-    // Until nothing comes any more.
+    // Wait until there has been no push for three seconds.
     let mut pushes = 0;
     loop {
         let before = pushes;

@@ -1,4 +1,5 @@
-//! The bare server to compare with: an epoll loop that writes a frame to everybody, reads what comes back, and does nothing else.
+//! The baseline server: an epoll loop that only writes a frame to every subscriber and reads the
+//! acknowledgements.
 
 use std::collections::HashSet;
 use std::io::{ErrorKind, Write as _};
@@ -48,7 +49,7 @@ pub(crate) fn raw(listen: SocketAddr) -> Outcome {
         });
         let came = match came {
             Ok(came) => came,
-            // A client has gone: the next one finds an empty house.
+            // The load generator has disconnected. Reset the state for the next run.
             Err(_) => {
                 for link in &mut links.links {
                     let _ = links.poll.registry().deregister(&mut link.stream);

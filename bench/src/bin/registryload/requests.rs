@@ -1,4 +1,4 @@
-//! What is registered, and the stamps by which it is recognized in a push.
+//! Registration requests, and the stamps that identify their data in a push.
 
 use diwan_registry_wire::{BaseRegister, DataBox, PublisherRegister, Request, SubscriberRegister};
 
@@ -26,7 +26,7 @@ pub(crate) fn base(service: &str, id: String, version: i64) -> BaseRegister {
     }
 }
 
-/// As long as a UUID, and one.
+/// Returns a registration ID in UUID format.
 pub(crate) fn id(kind: u32, number: usize) -> String {
     format!("{kind:08x}-0000-4000-8000-{number:012x}")
 }
@@ -62,7 +62,8 @@ pub(crate) fn stamp_of(content: &[u8]) -> Option<(usize, usize)> {
     Some((digits.parse().ok()?, at))
 }
 
-/// How many instances a list has, and how many of them have a stamp of this or later.
+/// Returns the number of instances in a push, and the number of those whose stamp is at least
+/// `from`.
 pub(crate) fn count(content: &[u8], from: usize) -> (usize, usize) {
     let (mut all, mut new) = (0, 0);
     for at in memchr::memmem::find_iter(content, STAMP.as_bytes()) {

@@ -1,4 +1,5 @@
-//! No spelling of a request, and no other port, gets around a login.
+//! Checks that a login cannot be bypassed by encoding a request differently or by using another
+//! port.
 
 use serde_json::json;
 

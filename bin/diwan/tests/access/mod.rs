@@ -1,4 +1,5 @@
-//! Who may do what at the ports of roles, and who did it: one store of users, one log of changes.
+//! Tests of authentication, authorization and auditing. All roles share one user store and one
+//! audit log.
 
 mod bypasses;
 pub mod client;
@@ -57,7 +58,7 @@ fn users_of_the_store_open_the_ports_of_roles_and_are_named_in_the_audit_log() {
         let add = ["user", "add", name, "--role", role];
         command(&node.admin, &add, "open sesame");
     }
-    // ann:open sesame, bob:open sesame, bob:wrong
+    // Base64 of `ann:open sesame`, `bob:open sesame` and `bob:wrong`.
     let [ann, bob, wrong] = [
         "YW5uOm9wZW4gc2VzYW1l",
         "Ym9iOm9wZW4gc2VzYW1l",
@@ -91,7 +92,7 @@ fn users_of_the_store_open_the_ports_of_roles_and_are_named_in_the_audit_log() {
     assert_eq!(ask(&job, pause, &basic(bob), &json!({})).0, 403);
     assert_eq!(ask(&job, pause, &basic(ann), &json!({})).0, 404);
 
-    // Seata's console gives a token.
+    // The login route of Seata's console returns a token.
     let globals = "GET /api/v1/console/globalSession/query";
     assert_eq!(ask(&tx, globals, "", &Value::Null).0, 401);
     let log_in = |password: &str| {
@@ -108,7 +109,7 @@ fn users_of_the_store_open_the_ports_of_roles_and_are_named_in_the_audit_log() {
     ask(&tx, stop, &token, &Value::Null);
     assert!(command(&node.admin, &["audit", "xid=7"], "").contains("ann"));
 
-    // A thousand who guess are counted, and keep nobody out who is in.
+    // A thousand failed logins are counted, and do not lock out a user who is already logged in.
     let refused = || {
         let (_, metrics) = node.http("GET /metrics", "");
         let count = metrics
@@ -126,7 +127,7 @@ fn users_of_the_store_open_the_ports_of_roles_and_are_named_in_the_audit_log() {
     });
     assert_eq!(refused() - before, 1_000);
 
-    // What a configuration becomes is not written down.
+    // The audit log does not record the content of a configuration.
     let publish = "POST /nacos/v1/cs/configs?accessToken=secret";
     let form = format!("Host: {nacos}\r\nContent-Type: application/x-www-form-urlencoded\r\n");
     let body = "dataId=shop.yaml&group=g&content=secret%3A%207";
@@ -154,7 +155,7 @@ fn users_of_the_store_open_the_ports_of_roles_and_are_named_in_the_audit_log() {
     }
     assert!(!format!("{changes:?}").contains("secret"));
 
-    // Who is taken away is out at once.
+    // A removed user loses access immediately.
     command(&node.admin, &["user", "remove", "ann"], "");
     assert_eq!(
         ask(&saga, "GET /saga/v1/sagas", &basic(ann), &Value::Null).0,

@@ -1,4 +1,4 @@
-//! A node with all roles, a console and the given logins.
+//! A test node with all roles, a console and the given login settings.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,6 +1,6 @@
-//! Sends every request of docs/permissions.md as every kind of caller.
+//! Sends every request listed in docs/permissions.md as every kind of caller.
 //!
-//! The requests name the namespace `prod`, the topic `orders` and the consumer group `billing`.
+//! The requests use the namespace `prod`, the topic `orders` and the consumer group `billing`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpStream;
@@ -457,7 +457,7 @@ fn queue_message(method: &str) -> Vec<u8> {
             }
             .encode_to_vec()
         }
-        // These requests start with the topic.
+        // The first field of these requests is the topic.
         "QueryRoute" | "QueryAssignment" | "EndTransaction" | "RecallMessage" => {
             proto::QueryRouteRequest {
                 topic,
@@ -468,7 +468,7 @@ fn queue_message(method: &str) -> Vec<u8> {
         "Heartbeat" | "NotifyClientTermination" => {
             proto::NotifyClientTerminationRequest { group }.encode_to_vec()
         }
-        // All others start with the group and the topic.
+        // The first fields of all other requests are the group and the topic.
         _ => proto::AckMessageRequest {
             group,
             topic,

@@ -1,4 +1,4 @@
-//! Tokens: logout, rejected tokens, and users on a node that serves no configuration.
+//! Tests of tokens: logout, rejected tokens, and users on a node without the configuration role.
 
 use std::time::{Duration, Instant};
 

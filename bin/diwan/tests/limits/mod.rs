@@ -1,4 +1,5 @@
-//! One client must not stop the node: floods of connections, and requests that need much memory.
+//! Checks that one client cannot stop the node with a connection flood or with requests that need
+//! much memory.
 
 #[cfg(target_os = "linux")]
 mod memory;

@@ -1,4 +1,4 @@
-//! Real `diwan server` processes on loopback.
+//! Helpers that run real `diwan server` processes on the loopback interface.
 
 pub mod remoting;
 
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-/// Long enough for anything that happens at all.
+/// Maximum time to wait for a condition or a response.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub fn diwan() -> Command {
@@ -31,7 +31,7 @@ pub fn send_signal(pid: u32, signal: &str) {
     assert!(sent.unwrap().success(), "{script}");
 }
 
-/// Exit code, standard output and standard error.
+/// Returns the exit code, standard output and standard error of a process.
 pub fn said(output: Output) -> (i32, String, String) {
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
     let Output {
@@ -42,7 +42,7 @@ pub fn said(output: Output) -> (i32, String, String) {
     (status.code().unwrap_or(-1), text(stdout), text(stderr))
 }
 
-/// Status code and body of a request.
+/// Sends an HTTP request and returns the status code and the body.
 pub fn http(addr: &str, request: &str, headers: &str, body: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect(addr).ok()?;
     stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
@@ -77,8 +77,9 @@ fn spawn(arguments: &[String], log: &Path) -> Child {
         .unwrap()
 }
 
-/// Where the nodes of a test keep their logs if that is to be an engine: interop/check-engines says so by the engine's URL with
-/// TEST in it, which is another word for each test.
+/// Returns the `--log` arguments that put a test's logs in an external store, if `LOG_URL` is set.
+/// `interop/check-engines` sets it to a URL in which `TEST` is replaced by a name unique to the
+/// test.
 pub fn engine(root: &Path) -> Vec<String> {
     let Ok(url) = std::env::var("LOG_URL") else {
         return Vec::new();
@@ -89,7 +90,8 @@ pub fn engine(root: &Path) -> Vec<String> {
 }
 
 impl Node {
-    /// Starts a node whose data lie in `root`, in a directory named after it. It has no role whose ports are the machine's.
+    /// Starts a node with its data in a subdirectory of `root` that is named after `id`. The quota,
+    /// queue, tracing and database roles are disabled, because their default ports would conflict.
     pub fn start(root: &Path, id: &str, more: &[&str]) -> Self {
         let off = ["--no-quota", "--no-mq", "--no-observe", "--no-db"].into_iter();
         let off = off.filter(|off| !more.contains(off));
@@ -97,7 +99,7 @@ impl Node {
         Self::start_with_all(root, id, &arguments)
     }
 
-    /// The same with all roles that `more` does not turn off.
+    /// Starts a node with all roles that `more` does not disable.
     pub fn start_with_all(root: &Path, id: &str, more: &[&str]) -> Self {
         let admin = free_address();
         let log = root.join(format!("{id}.log"));
@@ -123,18 +125,18 @@ impl Node {
         send_signal(self.child.id(), signal);
     }
 
-    /// The number of its process.
+    /// Returns the node's process ID.
     pub fn process(&self) -> u32 {
         self.child.id()
     }
 
-    /// As a crash would end it.
+    /// Kills the node with SIGKILL, which simulates a crash.
     pub fn kill(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// On the same data.
+    /// Restarts the node with the same data directory.
     pub fn start_again(&mut self) {
         self.child = spawn(&self.arguments, &self.log);
         self.until("GET /livez", |(code, _)| *code == 200);
@@ -144,7 +146,7 @@ impl Node {
         self.until("GET /readyz", |(code, _)| *code == 200);
     }
 
-    /// Asks again and again until the answer is as wanted.
+    /// Repeats a request until the response satisfies `wanted`.
     pub fn until(&self, request: &str, wanted: impl Fn(&(u16, String)) -> bool) -> String {
         let began = Instant::now();
         loop {
@@ -161,7 +163,7 @@ impl Node {
         }
     }
 
-    /// Status code and body.
+    /// Sends a request to the admin API and returns the status code and the body.
     pub fn http(&self, request: &str, body: &str) -> (u16, String) {
         self.try_http(request, body).unwrap()
     }
@@ -174,7 +176,7 @@ impl Node {
         http(&self.admin, request, headers, body)
     }
 
-    /// `diwan raft` through this node's administration; must succeed.
+    /// Runs `diwan raft` against this node's admin API and asserts that it succeeds.
     pub fn raft(&self, arguments: &[&str]) -> String {
         let (code, out, err) = self.try_raft(arguments);
         assert_eq!(code, 0, "{arguments:?}: {err}");
@@ -190,7 +192,7 @@ impl Node {
         said(command.output().unwrap())
     }
 
-    /// Sends a signal and waits for the end: exit code and what was logged.
+    /// Sends a signal and waits for the node to exit. Returns its exit code and its log.
     pub fn end(mut self, signal: &str) -> (Option<i32>, String) {
         self.signal(signal);
         let code = self.child.wait().unwrap().code();

@@ -1,4 +1,4 @@
-//! A client of RocketMQ's first protocol that says whatever a test wants.
+//! A client for RocketMQ's remoting protocol that can send arbitrary commands.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use diwan_rocketmq::{Command, Decoded, Form, decode};
 pub struct Client(pub TcpStream);
 
 impl Client {
-    /// The next answer; None if the connection was closed.
+    /// Reads the next command. Returns `None` if the connection was closed.
     pub fn answer(&mut self) -> Option<(Command, Vec<u8>)> {
         let mut read = Vec::new();
         loop {
@@ -26,7 +26,7 @@ impl Client {
         }
     }
 
-    /// A request whose answer is not waited for.
+    /// Sends a request without waiting for the response.
     pub fn say(&mut self, code: i32, fields: &[(&'static str, &str)], body: &[u8]) {
         let mut command = Command::request(code, 7);
         command.form = Form::Binary;

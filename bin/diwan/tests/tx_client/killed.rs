@@ -1,4 +1,4 @@
-//! When a participant or the coordinator is killed between the phases.
+//! Tests that kill a participant or the coordinator between the two phases.
 
 use std::collections::HashSet;
 use std::fs::{self, OpenOptions};
@@ -30,7 +30,7 @@ async fn a_coordinator_that_was_killed_between_the_phases_goes_on() {
     let mut world = start();
     let client = world.client("shop");
     let one = participant(&world, "one");
-    // Before the decision.
+    // Kill the coordinator before the decision.
     let xid = client.begin("a", Duration::from_secs(60)).await.unwrap();
     diwan::tx::in_transaction(&*xid, one.change("a", 1))
         .await
@@ -43,7 +43,7 @@ async fn a_coordinator_that_was_killed_between_the_phases_goes_on() {
     assert!(decided.contains(&status), "{status}");
     world.until_empty().await;
     assert_eq!(one.account.steps(), ["try a 1", "commit a 1"]);
-    // Between the decision and the branch's answer.
+    // Kill the coordinator between the decision and the branch's response.
     let xid = client.begin("b", Duration::from_secs(60)).await.unwrap();
     diwan::tx::in_transaction(&*xid, one.change("b", 2))
         .await
@@ -61,11 +61,13 @@ async fn a_coordinator_that_was_killed_between_the_phases_goes_on() {
     assert!(decided.contains(&status), "{status}");
     one.account.waits.store(false, SeqCst);
     world.until_empty().await;
-    // The new coordinator tells it again; if it was still being done, it is done once.
+    // The restarted coordinator sends the commit again. If the first commit is still running, it is
+    // executed only once.
     let mut steps = one.account.steps();
     steps.dedup();
     assert_eq!(steps[2..], ["try b 2", "commit b 2"]);
-    // Whoever asks while nobody is there hears whether something may have been done.
+    // While the coordinator is down, the client's error reports whether the request may have been
+    // applied.
     world.node.kill();
     let impatient = TxOptions {
         request_timeout: Duration::from_millis(300),
@@ -94,7 +96,7 @@ async fn every_node_says_what_is_so_or_that_it_may_not_be() {
             assert_eq!(note, "");
         }
     }
-    // Also one that has just been started, as soon as it says anything.
+    // The first successful listing of a restarted node must also be complete.
     world.node.kill();
     world.node.start_again();
     let mut first = list(&world.node);
@@ -108,7 +110,7 @@ async fn every_node_says_what_is_so_or_that_it_may_not_be() {
     );
     assert_eq!(note, "");
     if std::env::var_os("LOG_URL").is_some() {
-        // An engine lets the node go on that is left.
+        // With an external log store, a single remaining node keeps working.
         return;
     }
     for other in &mut world.others {
@@ -120,7 +122,8 @@ async fn every_node_says_what_is_so_or_that_it_may_not_be() {
     assert!(xids.iter().all(|xid| listed.contains(&**xid)), "{listed}");
 }
 
-/// Seata's clients look at the status of the answer alone, and take a failure for a success.
+/// Seata's clients check only the status in the response, and would treat an error response as a
+/// success.
 #[tokio::test]
 async fn a_commit_without_a_majority_is_answered_when_it_is_decided() {
     let mut world = start_many(3);
@@ -133,7 +136,7 @@ async fn a_commit_without_a_majority_is_answered_when_it_is_decided() {
     let commit = Message::GlobalCommit(xid(&committed));
     let mut ask = |id| client.send(Kind::Request, id, &commit);
     ask(1);
-    // Longer than nodes need to see that nobody leads, and than other requests are tried.
+    // Wait longer than the leader detection and the retry period of other requests.
     tokio::time::sleep(Duration::from_secs(12)).await;
     for other in &mut world.others {
         other.start_again();
@@ -145,8 +148,8 @@ async fn a_commit_without_a_majority_is_answered_when_it_is_decided() {
     assert_eq!((outcome.failure, status), (None, GlobalStatus::Committed));
 }
 
-/// Three nodes, of which the one that leads is killed again and again while transfers are made: each is done at both accounts or at
-/// none, and as the caller was told, if it was told.
+/// Repeatedly kills the leader of three nodes during transfers. Each transfer must be applied to
+/// both accounts or to neither, and must match the result that its caller received.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_of_three_that_is_killed_takes_nothing_with_it() {
     let mut world = start_many(3);
@@ -166,7 +169,7 @@ async fn a_leader_of_three_that_is_killed_takes_nothing_with_it() {
                         break;
                     }
                     let key = format!("{caller}-{number}");
-                    // Every fifth one cannot be done at the second account.
+                    // Every fifth transfer fails at the second account.
                     let cents = if number % 5 == 4 { -1 } else { 1 };
                     told.push((
                         key.clone(),
@@ -244,7 +247,7 @@ async fn transfer_of(
     other.change(key, cents).await
 }
 
-/// Where the participant in its own process writes what it does.
+/// Environment variable that names the file in which the participant process records its steps.
 const STEPS: &str = "DIWAN_TEST_STEPS";
 const COORDINATOR: &str = "DIWAN_TEST_COORDINATOR";
 
@@ -306,13 +309,13 @@ impl Participant for Killed {
     }
 }
 
-/// Not a test of its own: the participant that the next one kills.
+/// The participant process that the next test starts and kills. It is not a test by itself.
 #[test]
 #[ignore = "child process of another test"]
 fn participant_process() {
     let steps = std::env::var_os(STEPS).expect("the parent test sets the file of steps");
     let coordinator = std::env::var(COORDINATOR).expect("the parent test sets the coordinator");
-    // Without any runtime.
+    // The client must work without a Tokio runtime.
     let client = TxClient::start(TxOptions::new("killed", [coordinator])).unwrap();
     let tcc = client.tcc(InFile(steps.into())).unwrap();
     let server = Server::builder("127.0.0.1:0")

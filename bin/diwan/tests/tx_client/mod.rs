@@ -1,5 +1,6 @@
-//! The application's side of distributed transactions, `diwan::tx`, with real nodes: what a transaction does to its participants, also
-//! when one of them or the coordinator is killed between the phases.
+//! Tests of the transaction client, `diwan::tx`, with real nodes. They check the calls that
+//! participants receive, including when a participant or the coordinator is killed between the
+//! phases.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod killed;
@@ -20,7 +21,7 @@ use crate::support::{Node, diwan, free_address, said};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why the work of a test fails.
+/// An error from the body of a test transaction.
 #[derive(Debug)]
 enum WorkError {
     Transaction(TransactionError),
@@ -41,7 +42,7 @@ impl From<RpcError<NoException>> for WorkError {
 
 struct World {
     node: Node,
-    /// Where clients find the coordinator: that node, and those that it has beside it.
+    /// Coordinator addresses of `node` and `others`.
     listen: Vec<String>,
     others: Vec<Node>,
     _root: tempfile::TempDir,
@@ -86,7 +87,7 @@ impl World {
         TxClient::start(TxOptions::new(application, &self.listen)).unwrap()
     }
 
-    /// The node that leads the coordinator.
+    /// Returns the node that is the coordinator's leader.
     fn leader(&mut self) -> &mut Node {
         let began = Instant::now();
         loop {
@@ -108,7 +109,7 @@ impl World {
         }
     }
 
-    /// What `diwan tx list` says.
+    /// Returns the output of `diwan tx list`.
     fn list(&self) -> String {
         let (code, out, err) = list(&self.node);
         assert_eq!(code, 0, "{err}");
@@ -125,7 +126,8 @@ impl World {
     }
 }
 
-/// What `diwan tx list` says of what this node knows: exit code, output and what else there is to be said.
+/// Runs `diwan tx list` against `node` and returns its exit code, standard output and standard
+/// error.
 fn list(node: &Node) -> (i32, String, String) {
     let output = diwan()
         .args(["tx", "list", "--admin", &node.admin])
@@ -133,7 +135,7 @@ fn list(node: &Node) -> (i32, String, String) {
     said(output.unwrap())
 }
 
-/// Whether it holds some time.
+/// Waits until `holds` returns true. Returns false on timeout.
 async fn until(mut holds: impl FnMut() -> bool) -> bool {
     let began = Instant::now();
     while !holds() {
@@ -151,12 +153,12 @@ struct Amount {
     cents: i64,
 }
 
-/// What was done to an account, in order.
+/// An account that records the steps applied to it, in order.
 #[derive(Default)]
 struct Account {
     name: String,
     steps: Mutex<Vec<String>>,
-    /// Its commits panic, fail or wait as long as these are set.
+    /// While one of these three flags is set, commits panic, fail or block.
     panics: AtomicBool,
     fails: AtomicBool,
     waits: AtomicBool,
@@ -222,9 +224,9 @@ impl TccAction for Change {
 #[diwan::service(interface = "com.x.Participant")]
 trait Participant {
     async fn change(&self, account: String, cents: i64) -> String;
-    /// The transaction that the call came in.
+    /// Returns the XID of the caller's transaction.
     async fn xid(&self) -> String;
-    /// The same on a thread for blocking methods.
+    /// Returns the XID of the caller's transaction, from a blocking method.
     fn blocking_xid(&self) -> String;
 }
 
@@ -247,7 +249,7 @@ impl Participant for Participating {
     }
 }
 
-/// A participant of its own application, and its clients'.
+/// A participant in its own application, and an RPC client for it.
 struct Part {
     account: Arc<Account>,
     tx: TxClient,
@@ -316,17 +318,17 @@ async fn two_participants_do_all_or_nothing() {
     assert_eq!(one.account.steps(), ["try a 5", "commit a 5"]);
     assert_eq!(other.account.steps(), ["try b 5", "commit b 5"]);
     assert_eq!(client.status(&xid).await, Ok(GlobalStatus::Finished));
-    // The second one refuses.
+    // The second participant rejects its try.
     let refused = transfer(&client, &one, &other, [7, -7]).await;
     assert!(
         matches!(&refused, Err(WorkError::Other(why)) if why == "a negative amount"),
         "{refused:?}"
     );
     assert_eq!(one.account.steps()[2..], ["try a 7", "rollback a 7"]);
-    // Its branch was registered: it is rolled back though it was not tried.
+    // The second branch was registered, so it is rolled back although its try failed.
     assert_eq!(other.account.steps()[2..], ["rollback b -7"]);
     world.until_empty().await;
-    // Outside of a transaction nothing is tried, and nothing is said of one.
+    // Check the counters. Outside a transaction, no try is made and no XID is sent.
     let counters = client.counters();
     assert_eq!((counters.begun, counters.ended), (2, 2));
     assert!(
@@ -358,7 +360,8 @@ async fn what_takes_too_long_or_panics_or_is_dropped_is_rolled_back() {
         timeout: Duration::from_millis(700),
         ..Transactional::new("short")
     };
-    // The coordinator ends it, and the work hears of it at its own end.
+    // The coordinator rolls the transaction back, and the caller gets the timeout error when its
+    // body finishes.
     let late = short.run(&client, async {
         one.change("a", 1).await?;
         assert!(until(|| one.account.steps().len() == 2).await);
@@ -373,7 +376,7 @@ async fn what_takes_too_long_or_panics_or_is_dropped_is_rolled_back() {
         "{late:?}"
     );
     assert_eq!(one.account.steps(), ["try a 1", "rollback a 1"]);
-    // A commit of it, and of one that never was, is told so.
+    // Committing a timed-out or unknown transaction returns the corresponding status.
     let xid = client
         .begin("late", Duration::from_millis(1))
         .await
@@ -437,7 +440,7 @@ async fn outer(
         Ok(inside) | Err(WorkError::Other(inside)) => inside,
         Err(WorkError::Transaction(error)) => error.to_string(),
     };
-    // Whatever the inner one did, the outer one is open.
+    // The outer transaction stays open regardless of the inner result.
     assert_eq!(client.status(&before).await.unwrap(), GlobalStatus::Begin);
     Ok([before, inside, current_xid().unwrap_or_default()])
 }
@@ -466,7 +469,7 @@ async fn nested_work_takes_part_as_it_says() {
             }
         }
     }
-    // Without an outer one.
+    // Check each propagation without an outer transaction.
     let alone = |propagation| Transactional {
         propagation,
         ..Transactional::new("alone")
@@ -535,7 +538,7 @@ async fn a_branch_that_cannot_yet_is_told_again() {
     let (one, other) = (participant(&world, "one"), participant(&world, "other"));
     one.account.panics.store(true, SeqCst);
     other.account.fails.store(true, SeqCst);
-    // It is decided, which is what the caller wants to know.
+    // The call succeeds once the commit is decided, although the branches are still being retried.
     transfer(&client, &one, &other, [1, 2]).await.unwrap();
     assert!(world.list().contains("CommitRetrying"), "{}", world.list());
     one.account.panics.store(false, SeqCst);

@@ -1,9 +1,9 @@
-//! The account service as a program of its own.
+//! The account service as a standalone binary.
 
 use clap::Parser;
 use diwan_bank::account::{AccountOptions, run};
 
-/// Keeps balances and offers com.diwan.bank.Accounts:1.0 over Bolt.
+/// Stores balances and serves com.diwan.bank.Accounts:1.0 over Bolt.
 #[derive(Parser)]
 struct Arguments {
     #[command(flatten)]

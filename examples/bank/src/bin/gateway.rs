@@ -1,9 +1,9 @@
-//! The gateway as a program of its own.
+//! The gateway as a standalone binary.
 
 use clap::Parser;
 use diwan_bank::gateway::{GatewayOptions, run};
 
-/// Takes transfers over HTTP and makes them with the account services.
+/// Accepts transfers over HTTP and executes them through the account services.
 #[derive(Parser)]
 struct Arguments {
     #[command(flatten)]

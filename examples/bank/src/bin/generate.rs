@@ -1,4 +1,4 @@
-//! Writes the transfers of the demonstration: `cargo run -p diwan-bank --bin generate`.
+//! Regenerates the demo's transfer file: `cargo run -p diwan-bank --bin generate`.
 
 fn main() -> std::io::Result<()> {
     std::fs::write(

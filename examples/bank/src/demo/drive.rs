@@ -17,23 +17,24 @@ use crate::gateway::{TransferAnswer, TransferRequest};
 use crate::http::Http;
 use crate::transfers_file::{Line, Transfer};
 
-/// A branch that was away is told again within half a minute.
+/// Maximum time to wait for open transactions. The coordinator retries an unreachable branch within
+/// 30 s.
 const SETTLED: Duration = Duration::from_secs(45);
 
-/// What became of a line.
+/// The outcome of one line of the transfer file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     /// Both sides are booked.
     Done,
-    /// The bank refused it.
+    /// The bank rejected the transfer.
     Rejected(String),
-    /// The bank could not say.
+    /// The bank gave no final result before the timeout.
     Unknown(String),
-    /// It is no transfer.
+    /// The line is not a valid transfer.
     BadLine(String),
 }
 
-/// A line's end.
+/// The outcome and the duration of one line.
 #[derive(Clone, Debug)]
 pub(super) struct LineOutcome {
     pub(super) number: usize,
@@ -42,35 +43,35 @@ pub(super) struct LineOutcome {
     pub(super) took: Duration,
 }
 
-/// What driving the file gave.
+/// The results of running the transfer file.
 pub(super) struct Driven {
     pub(super) mode: Mode,
     /// The number of nodes in the cluster.
     pub(super) nodes: usize,
-    /// In the order of the file.
+    /// Outcomes in the order of the file.
     pub(super) outcomes: Vec<LineOutcome>,
     pub(super) took: Duration,
-    /// The account service was killed.
+    /// The outage of the killed account service.
     pub(super) service: Outage,
-    /// The node was killed.
+    /// The outage of the killed node.
     pub(super) node: Outage,
-    /// What an account service did when it was asked too much; nothing if there were hardly any transfers.
+    /// Result of the overload test, or `None` if there were too few transfers to run it.
     pub(super) overload: Option<Overload>,
     /// Whether a rollout has lowered the limit for one transfer.
     pub(super) limit_lowered: bool,
 }
 
-/// Something was killed, and something else put in its place.
+/// The period between killing a process and starting its replacement.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Outage {
-    /// How many transfers were under way then.
+    /// Number of transfers in flight when the process was killed.
     pub(super) under_way: usize,
-    /// How long nothing was there.
+    /// Duration of the outage.
     pub(super) away: Duration,
 }
 
-/// Sends every transfer, kills an account service when a third of them are done and the node when two thirds are, and starts others in
-/// their places.
+/// Sends every transfer. After a third of them, it kills and replaces an account service. After two
+/// thirds, it kills and restarts the node.
 pub(super) async fn drive(bank: &mut Bank, lines: &[Line], in_flight: usize) -> io::Result<Driven> {
     let began = Instant::now();
     let transfers: Vec<(usize, Transfer)> = lines
@@ -138,7 +139,7 @@ pub(super) async fn drive(bank: &mut Bank, lines: &[Line], in_flight: usize) -> 
     })
 }
 
-/// How many sagas run or transactions are open, as the node says.
+/// Queries the node for the number of running sagas or open transactions.
 async fn open(node: &mut Http, mode: Mode) -> io::Result<usize> {
     let (path, key) = match mode {
         Mode::Sagas => ("/saga/v1/sagas?running=true&limit=1000", "sagas"),
@@ -147,10 +148,11 @@ async fn open(node: &mut Http, mode: Mode) -> io::Result<usize> {
     let said: Value = node.get(path).await?;
     let all = said[key].as_array();
     all.map(Vec::len)
-        .ok_or_else(|| io::Error::other(format!("the node says {said}")))
+        .ok_or_else(|| io::Error::other(format!("unexpected response from the node: {said}")))
 }
 
-/// Only a kill with transfers under way shows anything: waits for a moment that has some.
+/// Waits until transfers are in flight and returns their number. A kill at any other time would
+/// prove nothing.
 async fn under_way(bank: &Bank) -> io::Result<usize> {
     let mut node = Http::new(bank.open_addr());
     for _ in 0..1000 {
@@ -162,8 +164,8 @@ async fn under_way(bank: &Bank) -> io::Result<usize> {
     Ok(0)
 }
 
-/// A transfer is answered when it is decided: the branches that were away then are told later. Waits until nothing is open, and says how
-/// many transactions still are after a long time.
+/// Waits until no transaction is open, and returns the number that are still open at the timeout. A
+/// transfer completes when it is decided, so unreachable branches may finish later.
 pub(super) async fn until_settled(bank: &Bank) -> io::Result<usize> {
     let mut node = Http::new(bank.open_addr());
     let began = Instant::now();
@@ -181,7 +183,7 @@ async fn replace_service(bank: &mut Bank, progress: &Progress) -> io::Result<Out
     let killed = Instant::now();
     bank.kill_account(0).await?;
     progress.event("Killed an account service with SIGKILL.");
-    // Long enough for calls to run into the gap.
+    // Wait long enough for some calls to fail.
     sleep(Duration::from_millis(300)).await;
     bank.replace_account(0).await?;
     let away = killed.elapsed();
@@ -225,7 +227,7 @@ async fn work(
     }
 }
 
-/// Asks until the answer is final: the transfer's id makes every repetition the same transfer.
+/// Retries a transfer until its result is final. The transfer ID makes retries idempotent.
 async fn send(http: &mut Http, transfer: &Transfer, began: Instant) -> Outcome {
     let request = TransferRequest {
         id: transfer.id.clone(),
@@ -249,7 +251,7 @@ async fn send(http: &mut Http, transfer: &Transfer, began: Instant) -> Outcome {
     }
 }
 
-/// One line for each line of the file: number, transfer, accounts, cents, outcome, reason.
+/// Writes the result file, with one record for each input line.
 pub(super) fn write_result(path: &Path, outcomes: &[LineOutcome]) -> io::Result<()> {
     let mut writer = csv::Writer::from_path(path)?;
     writer.write_record(["line", "id", "from", "to", "cents", "outcome", "reason"])?;

@@ -1,4 +1,5 @@
-//! The limit for one transfer, which is a configuration of the node: a rollout lowers it while transfers are under way.
+//! The maximum amount of a transfer, stored as a configuration on the node. The demo lowers it with
+//! a gray release while transfers are running.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,14 +12,14 @@ use tokio::time::sleep;
 use crate::http::Http;
 use crate::limit::{KEY, PLACE};
 
-/// No transfer of the built-in file is as large.
+/// The initial limit. It exceeds every transfer in the built-in file.
 const AT_FIRST: &str = "500.00";
-/// Some are larger than this.
+/// The lowered limit. Some transfers in the built-in file exceed it.
 pub(super) const LOWERED: &str = "199.00";
-/// How long the node's configurations may take to begin.
+/// Maximum time to wait for the node's configuration service to start.
 const START: Duration = Duration::from_secs(15);
 
-/// Publishes the limit that counts in the beginning.
+/// Publishes the initial limit.
 pub(super) async fn publish(node: SocketAddr) -> io::Result<()> {
     let began = Instant::now();
     loop {
@@ -30,7 +31,7 @@ pub(super) async fn publish(node: SocketAddr) -> io::Result<()> {
     }
 }
 
-/// Gives a lower limit to the gateways at this machine's address.
+/// Publishes the lower limit as a gray release for gateways on 127.0.0.1.
 pub(super) async fn roll_out(node: SocketAddr) -> io::Result<()> {
     put(node, LOWERED, json!({ "ips": ["127.0.0.1"] })).await
 }
@@ -39,7 +40,7 @@ async fn put(node: SocketAddr, limit: &str, audience: Value) -> io::Result<()> {
     let value = json!({
         "content": format!("{KEY}={limit}\n"),
         "type": "properties",
-        "description": "the most that one transfer may move",
+        "description": "maximum amount of one transfer",
         "audience": audience,
     });
     let path = format!("/config/v1/items/{PLACE}");
@@ -47,7 +48,7 @@ async fn put(node: SocketAddr, limit: &str, audience: Value) -> io::Result<()> {
     match status {
         StatusCode::OK => Ok(()),
         _ => Err(io::Error::other(format!(
-            "the limit is not taken: {answer}"
+            "cannot publish the transfer limit: {answer}"
         ))),
     }
 }

@@ -1,4 +1,5 @@
-//! The network proxy between the services: it finds them in the node's registry by the names that calls carry.
+//! The network proxy between the services. It looks up the service name of each call in the node's
+//! registry.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 const START: Duration = Duration::from_secs(10);
 
-/// MOSN's configuration: calls of every service, to wherever the registry has it.
+/// Returns a MOSN configuration that routes every call to the instances in the registry.
 fn configuration(listen: SocketAddr, registry: SocketAddr) -> serde_json::Value {
     let any = json!({ "headers": [{ "name": "service", "value": ".*" }] });
     let route = json!({ "match": any, "route": { "cluster_name": "services", "timeout": "30s" } });
@@ -35,7 +36,7 @@ fn configuration(listen: SocketAddr, registry: SocketAddr) -> serde_json::Value 
     })
 }
 
-/// Starts a proxy and waits until it takes connections.
+/// Starts a proxy and waits until it accepts connections.
 pub(super) async fn start(
     program: &[String],
     listen: SocketAddr,
@@ -56,14 +57,18 @@ pub(super) async fn start(
         while TcpStream::connect(listen).await.is_err() {
             if let Some(status) = child.try_wait()? {
                 return Err(io::Error::other(format!(
-                    "the network proxy ended: {status}"
+                    "the network proxy exited: {status}"
                 )));
             }
             sleep(Duration::from_millis(10)).await;
         }
         Ok(())
     };
-    let late = || Err(io::Error::other("the network proxy does not answer"));
+    let late = || {
+        Err(io::Error::other(
+            "timed out waiting for the network proxy to start",
+        ))
+    };
     timeout(START, serves).await.unwrap_or_else(|_| late())?;
     Ok(child)
 }

@@ -63,7 +63,7 @@ pub struct DemoOptions {
     verbose: bool,
 }
 
-/// How transfers are made.
+/// The mechanism that executes transfers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     Sagas,
@@ -87,19 +87,20 @@ fn killed_node(nodes: usize) -> String {
     }
 }
 
-/// Whether no money was lost.
+/// The overall result of the demo's checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Every condition holds.
+    /// All checks passed.
     Passed,
-    /// At least one does not.
+    /// At least one check failed.
     Failed,
 }
 
-/// Runs the demonstration.
+/// Runs the demo.
 ///
 /// # Errors
-/// When a service cannot be started or the file cannot be read.
+///
+/// Fails if a service cannot be started or the transfer file cannot be read.
 pub fn run(
     options: &DemoOptions,
     programs: Programs,
@@ -137,7 +138,7 @@ async fn demonstrate(
     std::fs::create_dir_all(&folder)?;
 
     let mode = if options.tcc { Mode::Tcc } else { Mode::Sagas };
-    // Where logs stand in an engine there are no messages.
+    // The message queue is not available with an external log store.
     let has_notices = options.log.is_none();
     let parts = (!options.no_mesh, has_notices);
     let nodes = usize::try_from(options.nodes)?;
@@ -169,7 +170,7 @@ async fn demonstrate(
         None => None,
     };
 
-    // From disk: both account services are killed and others take their places, so that nothing is taken from memory.
+    // Kill and replace both account services, so that the balances are read from disk.
     bank.replace_accounts().await?;
     let after = verify::read_books(&bank).await?;
     let report = Report::new(
@@ -203,17 +204,17 @@ async fn demonstrate(
     }
     bank.stop().await;
     if options.data.is_none() && passed {
-        // The result file stays to be looked at.
+        // Keep the result file for the user to inspect.
         bank.remove_stores(&folder)?;
     }
     Ok(report.verdict())
 }
 
-/// How long the driver asks about one transfer before it reports it as unknown.
+/// Time for which a transfer is retried before it is reported as unknown.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Outcome {
-    /// The word in the result file.
+    /// Returns the value of the `outcome` column in the result file.
     fn word(&self) -> &'static str {
         match self {
             Self::Done => "done",

@@ -1,4 +1,4 @@
-//! Reads the notices of transfers while those are made, and counts them.
+//! Consumes and counts the transfer notifications while the transfers run.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -11,23 +11,24 @@ use tokio::time::sleep;
 use super::drive::{LineOutcome, Outcome};
 use crate::notices::TOPIC;
 
-/// A notice that the node has to ask about comes within seconds; so does one that its reader was given while the node was killed.
+/// Maximum time to wait for outstanding notifications. Those that need a transaction check, or a
+/// redelivery after the node was killed, take several seconds.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// Somebody who wants to know of each transfer.
+/// A consumer that records the ID of each notified transfer.
 pub(super) struct Reader {
     seen: Arc<Mutex<BTreeSet<String>>>,
     consumer: Consumer,
 }
 
-/// What was read.
+/// A comparison of the notifications with the completed transfers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Count {
-    /// Transfers with a notice.
+    /// Number of transfers with a notification.
     pub(super) notices: usize,
-    /// Those that are done.
+    /// Number of completed transfers.
     pub(super) transfers: usize,
-    /// Of these some had none, or others had one.
+    /// True if the notified transfers are not exactly the completed ones.
     pub(super) differ: bool,
 }
 
@@ -50,7 +51,8 @@ impl Reader {
         })
     }
 
-    /// Waits until each transfer that is done has its notice, for as long as one may take.
+    /// Waits until every completed transfer has a notification or the timeout expires, and compares
+    /// the two sets.
     pub(super) async fn count(self, outcomes: &[LineOutcome]) -> Count {
         let done = outcomes
             .iter()

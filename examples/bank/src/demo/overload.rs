@@ -1,4 +1,5 @@
-//! Far more questions than an account service answers: its circuit breaker opens and closes again, its limit holds, and transfers go on.
+//! Overloads an account service with reads. Its circuit breaker must open and close again, and its
+//! rate limit must hold, while transfers continue.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -12,27 +13,28 @@ use crate::account::{AccountException, AccountsClient, VIEWS_A_SECOND};
 
 const READS: usize = 3_000;
 const IN_FLIGHT: usize = 50;
-/// How long the breaker is waited for, on machines that are busy with other things.
+/// Maximum time to wait for the circuit breaker. It is long enough for a busy host.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
-/// The service has it, and does not have it.
+/// An account that the first service stores. `MISSING` is one that it does not store.
 const ACCOUNT: &str = "A0000";
 const MISSING: &str = "A0999";
 
-/// What became of the questions.
+/// The results of the overload.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Overload {
     answered: usize,
     limited: usize,
     failed: usize,
     took: Duration,
-    /// How many reads have failed until the breaker opened, and how long it was open; nothing if it did not open and close.
+    /// Number of failed reads before the breaker opened, and the time it stayed open. `None` if it
+    /// did not open and close.
     breaker: Option<(usize, Duration)>,
 }
 
 impl Overload {
-    /// Asks an account service beside the transfers: for a balance that it does not have, until nothing is read any more; then for one that it has,
-    /// all the time.
+    /// Starts the overload concurrently with the transfers. It first reads a missing account until
+    /// the breaker opens, and then floods the service with reads of an existing account.
     pub(super) fn inject(bank: &Bank) -> io::Result<JoinHandle<io::Result<Self>>> {
         let clients = bank.account_clients().map_err(io::Error::other)?;
         let client = clients.into_iter().next();
@@ -73,9 +75,11 @@ impl Overload {
         Ok(all)
     }
 
-    /// Whether the limit held and the breaker did what it is for, and how that is said.
+    /// Returns the checks of the rate limit and the circuit breaker, each with its result and
+    /// description.
     pub(super) fn conditions(&self) -> [(bool, String); 2] {
-        // Windows are aligned to the clock: the first and the last are whole ones.
+        // Windows are aligned to the clock, so the partial first and last windows each allow the
+        // full limit.
         let most = (self.took.as_secs_f64() + 2.0) * VIEWS_A_SECOND as f64;
         let holds = self.limited > 0 && self.failed == 0 && self.answered as f64 <= most;
         let text = format!(
@@ -96,7 +100,7 @@ impl Overload {
     }
 }
 
-/// Makes the breaker open by reads that fail, and waits until one that does not has closed it.
+/// Opens the breaker with failing reads, and then waits until a successful read closes it.
 async fn open_and_close(client: &AccountsClient) -> Option<(usize, Duration)> {
     let is_open = |error: &RpcError<AccountException>| {
         error.retry_after().is_some() && error.to_string().contains("degrade rule")
@@ -106,7 +110,7 @@ async fn open_and_close(client: &AccountsClient) -> Option<(usize, Duration)> {
         match client.view(MISSING.into()).await {
             Err(error) if is_open(&error) => break,
             _ if began.elapsed() > WAIT_TIMEOUT => return None,
-            // The limit for all reads.
+            // The rate limit rejected the read.
             Err(error) if error.retry_after().is_some() => sleep(PAUSE).await,
             _ => failed += 1,
         }

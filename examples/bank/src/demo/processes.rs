@@ -16,61 +16,61 @@ use crate::account::AccountsClient;
 use crate::http::Http;
 use crate::shard::Shard;
 
-/// Accounts of the bank: numbers below this, half of them at each instance.
+/// Number of accounts. Each of the two account services stores half of them.
 const ACCOUNTS: u32 = 1000;
-/// What each account has at the beginning.
+/// Opening balance of each account, in cents.
 pub(super) const OPENING_CENTS: i64 = 10_000_000;
 
-/// How long a node may take until it answers.
+/// Maximum time to wait for a node to accept connections.
 const NODE_START: Duration = Duration::from_secs(30);
 
-/// The commands that start the parts of the demonstration; their arguments come behind.
+/// The commands that start the demo's processes. The demo appends its own arguments.
 #[derive(Clone, Debug)]
 pub struct Programs {
     /// The name by which the user started `diwan`. Suggested commands begin with it.
     pub invoked_as: String,
-    /// A node: `diwan server`.
+    /// Command that starts a node: `diwan server`.
     pub node: Vec<String>,
-    /// A service of the bank, before `account` and `gateway`.
+    /// Command that starts a bank service. The demo appends `account` or `gateway`.
     pub bank: Vec<String>,
-    /// The network proxy: `diwan mesh`.
+    /// Command that starts the network proxy: `diwan mesh`.
     pub mesh: Vec<String>,
 }
 
-/// The services as child processes, and the node that they find each other through.
+/// The demo's child processes: the nodes, the services and the proxy.
 pub(super) struct Bank {
     programs: Programs,
     mode: Mode,
-    /// The services know the first one's addresses.
+    /// The nodes of the cluster. The services are configured with the addresses of the first one.
     nodes: Vec<Node>,
-    /// The node that was killed last.
+    /// Index of the node that was killed last.
     killed: usize,
     accounts: Vec<AccountProcess>,
     gateway: Child,
     gateway_addr: SocketAddr,
-    /// The network proxy that calls go through, and where it listens.
+    /// The network proxy and its address, if calls go through one.
     mesh: Option<(Child, SocketAddr)>,
 }
 
-/// A node on ports that were free.
+/// A node process and its addresses.
 struct Node {
     child: Child,
     data: PathBuf,
-    /// How it was started.
+    /// The command line, which is reused for a restart.
     command: Vec<String>,
-    /// Where it takes sagas, or coordinates transactions.
+    /// Address of the saga API or the transaction coordinator.
     work: SocketAddr,
-    /// Where its registry is asked for servers.
+    /// Address of the registry's HTTP port, which serves the server list.
     registry: SocketAddr,
-    /// Where operators' commands ask.
+    /// Address of the admin API.
     admin: SocketAddr,
-    /// Where the limit for one transfer is read.
+    /// Address of the Apollo port, from which the gateway reads the transfer limit.
     config: SocketAddr,
-    /// Where clients ask for the queues of messages.
+    /// Address of the message queue's name server.
     names: SocketAddr,
-    /// Where the services tell of their calls.
+    /// Address of the OTLP/HTTP port.
     traces: SocketAddr,
-    /// Where they tell what their limits do.
+    /// Address of the flow control command port.
     guard: SocketAddr,
 }
 
@@ -158,7 +158,7 @@ impl Bank {
         self.mode
     }
 
-    /// Where the node says what is under way.
+    /// Returns the address that lists running sagas or open transactions.
     pub(super) fn open_addr(&self) -> SocketAddr {
         match self.mode {
             Mode::Sagas => self.nodes[0].work,
@@ -166,12 +166,12 @@ impl Bank {
         }
     }
 
-    /// Where operators' commands ask.
+    /// Returns the address of the admin API.
     pub(super) fn admin_addr(&self) -> SocketAddr {
         self.nodes[0].admin
     }
 
-    /// Where clients ask for the queues of messages.
+    /// Returns the address of the message queue's name server.
     pub(super) fn names_addr(&self) -> SocketAddr {
         self.nodes[0].names
     }
@@ -180,13 +180,13 @@ impl Bank {
         self.nodes.len()
     }
 
-    /// Kills the node that leads with SIGKILL.
+    /// Kills the leader with SIGKILL.
     pub(super) async fn kill_node(&mut self) -> io::Result<()> {
         self.killed = self.leader().await;
         self.nodes[self.killed].child.kill().await
     }
 
-    /// That of the log in which transfers are.
+    /// Returns the index of the leader of the saga or transaction log.
     async fn leader(&self) -> usize {
         let path = match self.mode {
             Mode::Sagas => "/raft/saga",
@@ -201,7 +201,7 @@ impl Bank {
         0
     }
 
-    /// Starts the killed node again, on its data and at its addresses.
+    /// Restarts the killed node with the same data and addresses.
     pub(super) async fn start_node_again(&mut self) -> io::Result<()> {
         let node = &mut self.nodes[self.killed];
         node.child = spawn_node(&node.command)?;
@@ -235,12 +235,13 @@ impl Bank {
         )
     }
 
-    /// Kills an account service with SIGKILL: it gets no chance to write or say anything.
+    /// Kills an account service with SIGKILL, so that it cannot shut down cleanly.
     pub(super) async fn kill_account(&mut self, index: usize) -> io::Result<()> {
         self.accounts[index].child.kill().await
     }
 
-    /// Starts another account service in the place of a killed one: on its store, at an address that only the registry knows.
+    /// Starts a replacement for a killed account service, with its store and a new address. Clients
+    /// find that address through the registry.
     pub(super) async fn replace_account(&mut self, index: usize) -> io::Result<()> {
         let account = &mut self.accounts[index];
         (account.child, account.addr) = start_account(
@@ -254,7 +255,7 @@ impl Bank {
         Ok(())
     }
 
-    /// Kills both account services and starts others in their places.
+    /// Kills and replaces both account services.
     pub(super) async fn replace_accounts(&mut self) -> io::Result<()> {
         for index in 0..self.accounts.len() {
             self.kill_account(index).await?;
@@ -263,7 +264,7 @@ impl Bank {
         Ok(())
     }
 
-    /// A client of each account service, not through the gateway.
+    /// Returns a direct client for each account service.
     pub(super) fn account_clients(&self) -> Result<Vec<AccountsClient>, diwan::rpc::SetupError> {
         let client = |account: &AccountProcess| {
             let options = ConsumerOptions {
@@ -319,14 +320,15 @@ Press Ctrl-C to stop them.
             .chain(mesh)
             .chain(self.nodes.iter_mut().map(|node| &mut node.child))
         {
-            // Closing its standard input is its lifeline; the wait is for the lock on its store.
+            // Closing standard input stops the child. Wait until it has released the lock on its
+            // store.
             drop(child.stdin.take());
             let _ = child.wait().await;
         }
     }
 }
 
-/// Starts nodes of one cluster and waits until their registries take connections.
+/// Starts the nodes of one cluster and waits until their registries accept connections.
 async fn start_nodes(
     program: &[String],
     mode: Mode,
@@ -439,7 +441,7 @@ async fn until_served(child: &mut Child, serves: SocketAddr) -> io::Result<()> {
     let answers = async {
         while TcpStream::connect(serves).await.is_err() {
             if let Some(status) = child.try_wait()? {
-                return Err(io::Error::other(format!("the node ended: {status}")));
+                return Err(io::Error::other(format!("the node exited: {status}")));
             }
             sleep(Duration::from_millis(10)).await;
         }
@@ -447,22 +449,23 @@ async fn until_served(child: &mut Child, serves: SocketAddr) -> io::Result<()> {
     };
     timeout(NODE_START, answers).await.unwrap_or_else(|_| {
         Err(io::Error::other(format!(
-            "the node does not answer within {NODE_START:?}"
+            "the node did not accept connections within {NODE_START:?}"
         )))
     })
 }
 
 /// The shards of the bank's accounts.
 const SHARDS: [(u32, u32); 2] = [(0, ACCOUNTS / 2), (ACCOUNTS / 2, ACCOUNTS)];
-/// How many ports a node and the proxy take, and which of them is the proxy's.
+/// Number of ports reserved per node. The last one is for the proxy.
 const ADDRESSES: usize = 16;
 const MESH: usize = ADDRESSES - 1;
-/// Nacos' clients are answered at a second port, so much higher.
+/// Offset of Nacos' gRPC port from its HTTP port.
 const NACOS_GRPC: u16 = 1000;
 
-/// Addresses that nobody listens on now, and that no connection takes by itself: the node is to find them free when it starts again.
+/// Returns free addresses outside the ephemeral port range, so that they are still free when a node
+/// restarts.
 fn free_addresses(nodes: usize) -> io::Result<Vec<[SocketAddr; ADDRESSES]>> {
-    // Below what Linux gives to connections.
+    // Linux's ephemeral port range starts at 32768.
     let first = 14_000 + (std::process::id() % 1_000) as u16 * 16;
     let free = (first..32_000).filter_map(|port| {
         let addr = SocketAddr::from(([127, 0, 0, 1], port));
@@ -511,14 +514,15 @@ async fn start_account(
     start(program, &arguments, node.traces).await
 }
 
-/// What is killed here on purpose is no news, unless somebody wants to know.
+/// Returns the environment variable that limits logging to errors, unless the user has set
+/// `DIWAN_LOG`. The deliberate kills would otherwise cause warnings.
 pub(super) fn quiet() -> Option<(&'static str, &'static str)> {
     std::env::var_os("DIWAN_LOG")
         .is_none()
         .then_some(("DIWAN_LOG", "error"))
 }
 
-/// Starts a service and waits for the line in which it says where it listens.
+/// Starts a service and waits for its `listening on` line.
 async fn start(
     program: &[String],
     arguments: &[String],
@@ -536,7 +540,7 @@ async fn start(
     let stdout = child
         .stdout
         .take()
-        .ok_or_else(|| io::Error::other("no standard output"))?;
+        .ok_or_else(|| io::Error::other("cannot capture the standard output of the service"))?;
     let mut lines = BufReader::new(stdout).lines();
     while let Some(line) = lines.next_line().await? {
         if let Some(addr) = line.strip_prefix("listening on ") {
@@ -548,7 +552,7 @@ async fn start(
     }
     let status = child.wait().await?;
     Err(io::Error::other(format!(
-        "{} ended before it served: {status}",
+        "{} exited during startup: {status}",
         arguments[0]
     )))
 }

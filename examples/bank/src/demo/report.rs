@@ -14,9 +14,10 @@ use crate::transfers_file::Line;
 
 /// At least this share of the valid transfers must be done.
 const DONE_PERCENT_MIN: usize = 97;
-/// Refused lines that are printed one by one; more are counted by reason.
+/// Maximum number of rejected lines to list individually. If there are more, they are counted by
+/// reason.
 const REFUSED_SHOWN: usize = 20;
-/// Differences printed; the rest is counted.
+/// Maximum number of differences to print.
 const DIFFERENCES_SHOWN: usize = 10;
 
 /// The measurements of one run.
@@ -34,18 +35,18 @@ pub(super) struct Report {
     pub(super) mode: Mode,
     pub(super) nodes: usize,
     overload: Option<Overload>,
-    /// Transfers that a lowered limit has refused, if one was rolled out.
+    /// Number of transfers that the lowered limit rejected, if the limit was lowered.
     over_limit: Option<usize>,
-    /// Transactions that have not ended.
+    /// Number of transactions that are still open.
     open: Option<usize>,
     notices: Option<Count>,
     pub(super) before: i64,
     pub(super) after: i64,
     differences: Vec<String>,
     pub(super) took: Duration,
-    /// Each line that was refused, where they are few.
+    /// Line number and reason of each rejected line.
     refused: Vec<(usize, String)>,
-    /// Whether the file is the user's: how many of its transfers can be done is then nobody's promise.
+    /// Whether the user supplied the file. If so, no minimum completion rate applies.
     pub(super) own_file: bool,
 }
 
@@ -115,7 +116,7 @@ impl Report {
         }
     }
 
-    /// Each condition of the verdict with whether it holds.
+    /// Returns the result and the description of each check.
     fn conditions(&self) -> Vec<(bool, String)> {
         let mut conditions = vec![
             (
@@ -143,7 +144,7 @@ impl Report {
             ));
         }
         if let Some(count) = self.notices {
-            // One whose outcome nobody knows may have a notice.
+            // A transfer with an unknown outcome may also have a notification.
             let holds = !count.differ || self.unknown > 0 && count.notices >= count.transfers;
             let Count {
                 notices, transfers, ..
@@ -213,7 +214,7 @@ impl Report {
     }
 }
 
-/// A reason without the names and numbers that differ from line to line.
+/// Removes the names and numbers from a rejection reason, so that reasons can be grouped.
 fn kind(reason: &str) -> String {
     let general = |word: &str| {
         let digits = word.trim_end_matches([',', '.']).trim_start_matches('A');

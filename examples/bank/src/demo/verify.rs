@@ -4,7 +4,7 @@ use super::drive::{LineOutcome, Outcome};
 use super::processes::Bank;
 use crate::account::{AccountView, EntryView};
 
-/// What the account services say, read by RPC from their stores.
+/// The balances and ledger entries of all account services, read over RPC.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Books {
     pub(super) accounts: BTreeMap<String, AccountView>,
@@ -44,7 +44,7 @@ impl Books {
     }
 }
 
-/// Compares the books with the result file; each string is one thing that is wrong.
+/// Compares the books with the transfer outcomes, and returns a description of each difference.
 pub(super) fn differences(outcomes: &[LineOutcome], before: &Books, after: &Books) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut expected: BTreeMap<&str, i64> = before
@@ -111,11 +111,11 @@ pub(super) fn differences(outcomes: &[LineOutcome], before: &Books, after: &Book
         match sides.remove(&(entry.transfer.as_str(), entry.debit)) {
             Some(side) if side == (entry.account.as_str(), entry.cents) => {}
             Some(_) => wrong.push(format!(
-                "transfer {} was booked with other content",
+                "transfer {} was booked with a different account or amount",
                 entry.transfer
             )),
             None => wrong.push(format!(
-                "transfer {} was booked without being asked for, or twice",
+                "transfer {} was booked twice or without being reported as done",
                 entry.transfer
             )),
         }
@@ -179,7 +179,7 @@ mod tests {
     const DEBIT: (&str, &str, bool, i64) = ("T1", "A0000", true, 5);
     const CREDIT: (&str, &str, bool, i64) = ("T1", "A0001", false, 5);
 
-    /// What the verdict rests on: each way of losing or making money is noticed.
+    /// The verdict depends on detecting every way of losing or creating money.
     #[test]
     fn every_difference_is_found() {
         let before = books([100, 100], &[]);

@@ -1,4 +1,5 @@
-//! Nodes that run jobs, and whose leader is killed again and again: no due time may be lost, none decided twice.
+//! Repeatedly kills the leader of a job scheduler cluster. Every due time must produce exactly one
+//! run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -13,16 +14,17 @@ use diwan_load::executor::{Admins, Executor, Run};
 use diwan_load::http::Connection;
 use diwan_sim::Random;
 
-/// Kills the leader of three nodes while jobs are due, and looks at what an executor was given.
+/// Kills the leader of three nodes while jobs are due, and checks the runs that an executor
+/// receives.
 #[derive(Parser)]
 struct Arguments {
-    /// The `diwan` program
+    /// Path of the `diwan` binary
     #[arg(long)]
     diwan: PathBuf,
-    /// A directory for everything
+    /// Directory for the nodes' data and logs
     #[arg(long)]
     place: PathBuf,
-    /// Ten ports for each node from here on are free
+    /// First port of a free range. Each node uses ten ports
     #[arg(long)]
     port: u16,
     #[arg(long, default_value_t = 5)]
@@ -31,15 +33,16 @@ struct Arguments {
     jobs: u64,
     #[arg(long, default_value_t = 100)]
     every_ms: u64,
-    /// All chance follows from it
+    /// Random seed
     #[arg(long)]
     seed: Option<u64>,
 }
 
-/// By then a new leader sends runs, on a slow machine, too.
+/// Maximum time for a new leader to start dispatching runs. It allows for a slow host.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the executor was given: by job and due time the runs, and how often each came.
+/// The runs that the executor received. Maps each job and due time to the number of deliveries of
+/// each run ID.
 #[derive(Default)]
 struct Given {
     runs: BTreeMap<(u64, u64), BTreeMap<u64, u32>>,
@@ -55,7 +58,8 @@ impl Given {
         }
     }
 
-    /// How many runs came again, after a node had died.
+    /// Checks that every due time has exactly one run. Returns the number of runs that were
+    /// delivered more than once.
     fn check(&self, every_ms: u64) -> Result<usize, String> {
         let mut last = BTreeMap::new();
         for ((job, due_ms), ids) in &self.runs {
@@ -113,7 +117,7 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
         let began = Instant::now();
         nodes[leader].kill();
         killed += 1;
-        // What was on its way when it died is no sign of life.
+        // Runs that were in flight during the kill do not show that a new leader is working.
         thread::sleep(Duration::from_millis(50));
         given.add(executor.take());
         let before = given.count;
@@ -142,12 +146,13 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
     while !quiet(&mut given) && Instant::now() < until {}
     let twice = given.check(arguments.every_ms)?;
     Ok(format!(
-        "{killed} kills of the leader, {} due times: none lost, none decided twice; {twice} runs sent again, at most {longest:.1?} without one",
+        "{killed} leader kills, {} due times: none lost, none scheduled twice; {twice} runs \
+         redelivered, longest gap between runs {longest:.1?}",
         given.runs.len()
     ))
 }
 
-/// Asks one node after the other until one has done it.
+/// Sends a request to each node in turn until one succeeds.
 fn ask(nodes: &[Node], what: &str, body: &str) -> Result<String, String> {
     let until = Instant::now() + WAIT_TIMEOUT;
     for node in nodes.iter().cycle() {
@@ -158,5 +163,5 @@ fn ask(nodes: &[Node], what: &str, body: &str) -> Result<String, String> {
             Err(_) => thread::sleep(Duration::from_millis(50)),
         }
     }
-    Err("there is no node".to_owned())
+    Err("the cluster has no nodes".to_owned())
 }

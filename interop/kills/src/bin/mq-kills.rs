@@ -1,5 +1,5 @@
-//! Nodes that queue messages, on disks that forget what was not synced, and whose leader is killed again and again while messages are sent and
-//! consumed: none that was acknowledged may be lost.
+//! Repeatedly kills the leader of a message queue cluster while messages are sent and consumed. The
+//! disks lose unsynced writes. No acknowledged message may be lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -15,38 +15,39 @@ use diwan_kills::rewind::Losses;
 use diwan_mq_client::{Consumer, Message, MqOptions, Producer};
 use diwan_sim::Random;
 
-/// Kills the leader of three nodes while messages are sent, and looks at what a consumer was given.
+/// Kills the leader of three nodes while messages are sent, and checks the messages that a consumer
+/// receives.
 #[derive(Parser)]
 struct Arguments {
-    /// The `diwan` program
+    /// Path of the `diwan` binary
     #[arg(long)]
     diwan: PathBuf,
-    /// The preloaded library that makes disks forget; without it a kill loses nothing
+    /// Library built from disk.c, which simulates power loss. Without it, a kill loses no writes
     #[arg(long)]
     disk: Option<PathBuf>,
-    /// A directory for everything
+    /// Directory for the nodes' data and logs
     #[arg(long)]
     place: PathBuf,
-    /// Ten ports for each node from here on are free
+    /// First port of a free range. Each node uses ten ports
     #[arg(long)]
     port: u16,
     #[arg(long, default_value_t = 5)]
     kills: u32,
-    /// Messages on their way at a time
+    /// Number of messages in flight
     #[arg(long, default_value_t = 16)]
     in_flight: u32,
-    /// All chance follows from it
+    /// Random seed
     #[arg(long)]
     seed: Option<u64>,
 }
 
 const TOPIC: &str = "kills";
-/// By then a new leader takes messages, on a slow machine, too.
+/// Maximum time for a new leader to start accepting messages. It allows for a slow host.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Now and then all nodes lose their power at once.
+/// One kill in this many is a power failure of all nodes.
 const POWER_FAILS_EVERY: u32 = 10;
 
-/// What producers and the consumer have seen.
+/// The messages that were acknowledged to producers and delivered to the consumer.
 #[derive(Default)]
 struct MessageRecord {
     acknowledged: Mutex<BTreeSet<u64>>,
@@ -148,7 +149,8 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
                 }
             }
         }
-        // What was on its way when it died is no sign of life.
+        // Acknowledgements that were in flight during the kill do not show that a new leader is
+        // working.
         thread::sleep(Duration::from_millis(20));
         until_accepted(&nodes, &seen)?;
         if !all {
@@ -175,8 +177,9 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
     let twice: u32 = lock(&seen.consumed).values().map(|count| count - 1).sum();
     let (middle, longest) = (pauses.get(pauses.len() / 2), pauses.last());
     Ok(format!(
-        "{killed} kills, {acknowledged} acknowledged messages: none lost, {twice} came twice, {} were refused; the next one was accepted after \
-         {:.0?}, at most {:.2?}; of {} unsynced sectors {} were lost",
+        "{killed} kills, {acknowledged} acknowledged messages: none lost, {twice} duplicates, \
+         {} failed sends; failover median {:.0?}, max {:.2?}; of {} unsynced sectors {} were \
+         lost",
         seen.refused.load(Relaxed),
         middle.copied().unwrap_or_default(),
         longest.copied().unwrap_or_default(),
@@ -191,7 +194,7 @@ fn until_accepted(nodes: &[Node], seen: &MessageRecord) -> Result<(), String> {
     while lock(&seen.acknowledged).len() == before {
         if began.elapsed() > WAIT_TIMEOUT {
             return Err(format!(
-                "no message is accepted for {WAIT_TIMEOUT:?}\n{}",
+                "no message was accepted within {WAIT_TIMEOUT:?}\n{}",
                 last_words(nodes)
             ));
         }

@@ -1,5 +1,7 @@
-//! Registry nodes that are killed, frozen, cut off and restarted while clients publish and subscribe. No list that a client is
-//! pushed may miss an instance that lives and was known everywhere; in the end everybody knows the same, and nothing dead.
+//! Kills, pauses, partitions and restarts registry nodes while clients publish and subscribe.
+//!
+//! No pushed list may omit a live instance that all nodes have already reported. At the end, every
+//! client must have exactly the live instances.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -24,29 +26,29 @@ use diwan_registry_wire::{
 use diwan_sim::Random;
 use rustix::process::Signal;
 
-/// Kills registry nodes and looks at what their clients are told.
+/// Injects faults into registry nodes and checks the lists that their clients receive.
 #[derive(Parser)]
 struct Arguments {
-    /// The `diwan` program
+    /// Path of the `diwan` binary
     #[arg(long)]
     diwan: PathBuf,
-    /// A directory for everything
+    /// Directory for the nodes' data and logs
     #[arg(long)]
     place: PathBuf,
-    /// Ten ports for each node from here on are free
+    /// First port of a free range. Each node uses ten ports
     #[arg(long)]
     port: u16,
     #[arg(long, default_value_t = 3)]
     nodes: usize,
     #[arg(long, default_value_t = 24)]
     clients: usize,
-    /// How often something goes wrong
+    /// Number of faults to inject
     #[arg(long, default_value_t = 6)]
     faults: u32,
-    /// Cut ways between nodes, too: this process has a network namespace of its own
+    /// Also inject network partitions. This process must run in its own network namespace
     #[arg(long)]
     partitions: bool,
-    /// All chance follows from it
+    /// Random seed
     #[arg(long)]
     seed: Option<u64>,
 }
@@ -56,18 +58,18 @@ const SERVICES: usize = 3;
 const GUARD_MS: u64 = 10_000;
 const CODEC: Codec = Codec::Hessian(Dialect::Draft);
 
-/// A service and an instance's name, which is also what it publishes.
+/// A service index and an instance name. The name is also the published data.
 type Key = (usize, String);
 
 #[derive(Default)]
 struct Truth {
-    /// Published.
+    /// The instances that are currently published.
     living: BTreeSet<Key>,
-    /// Which nodes have shown them.
+    /// For each instance, the nodes that have included it in a push.
     shown: BTreeMap<Key, BTreeSet<usize>>,
-    /// Shown by all nodes: no list may miss them.
+    /// The instances that all nodes have pushed. No later list may omit them.
     established: BTreeSet<Key>,
-    /// What each client was told last.
+    /// The latest list of each client and service.
     views: BTreeMap<(usize, usize), BTreeSet<String>>,
     broken: Option<String>,
 }
@@ -213,7 +215,7 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
                 let ended = node.process.ended();
                 if let Some(status) = ended {
                     return Err(format!(
-                        "node {} ended ({status}): {}",
+                        "node {} exited ({status}): {}",
                         node.address,
                         node.process.last_words()
                     ));
@@ -229,7 +231,8 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
         let truth = shared.truth();
         let (living, established) = (truth.living.len(), truth.established.len());
         Ok(format!(
-            "{said:?}: {} pushes, {} connections, {} instances live, {} known everywhere: none was missing",
+            "{said:?}: {} pushes, {} connections, {} live instances, {} of them reported by \
+             all nodes: none was missing",
             shared.pushes.load(Ordering::Relaxed),
             shared.reconnections.load(Ordering::Relaxed),
             living,
@@ -254,7 +257,7 @@ fn all_know(truth: &Truth, clients: usize) -> bool {
     })
 }
 
-/// In what a view differs from the truth.
+/// Describes how a client's list differs from the live instances, if it does.
 fn wrong(truth: &Truth, (of, view): (&(usize, usize), &BTreeSet<String>)) -> Option<String> {
     let living = truth.living.iter().filter(|(service, _)| *service == of.1);
     let living: BTreeSet<String> = living.map(|(_, id)| id.clone()).collect();
@@ -283,7 +286,7 @@ fn wait(shared: &Shared, timeout: Duration, enough: impl Fn(&Truth) -> bool) -> 
                 let views = truth.views.iter();
                 let wrong: Vec<String> = views.filter_map(|view| wrong(&truth, view)).collect();
                 return Err(format!(
-                    "not everybody knows the truth after {timeout:?}: {wrong:#?}"
+                    "the clients' lists did not converge within {timeout:?}: {wrong:#?}"
                 ));
             }
         }
@@ -291,7 +294,8 @@ fn wait(shared: &Shared, timeout: Duration, enough: impl Fn(&Truth) -> bool) -> 
     }
 }
 
-/// A quiet while; what all nodes have shown by then counts as known everywhere.
+/// Waits four seconds without faults, and then marks the instances that all nodes have pushed as
+/// established.
 fn establish(shared: &Shared) -> Result<(), String> {
     let _ = wait(shared, Duration::from_secs(4), |_| false);
     let mut truth = shared.truth();
@@ -305,7 +309,7 @@ fn establish(shared: &Shared) -> Result<(), String> {
     Ok(())
 }
 
-/// Something goes wrong, and is mended.
+/// Injects one fault, repairs it, and returns its name.
 fn fault(
     kind: u64,
     nodes: &mut [Node],
@@ -369,7 +373,7 @@ struct Client {
     random: Random,
     instances: Vec<Key>,
     versions: BTreeMap<usize, i64>,
-    /// Where it is connected.
+    /// Index of the node that the client is connected to.
     at: usize,
 }
 
@@ -402,7 +406,7 @@ impl Client {
             self.at = node;
             if let Ok(connection) = Connection::open(session) {
                 self.shared.reconnections.fetch_add(1, Ordering::Relaxed);
-                // It ends when the connection does.
+                // This returns when the connection fails.
                 let _ = self.stay(connection);
             }
             thread::sleep(Duration::from_millis(self.random.below(200)));
@@ -494,7 +498,8 @@ impl Client {
         Ok(())
     }
 
-    /// Reads what has come, and acknowledges pushes. Whether it was the answer that is waited for.
+    /// Reads the available frames and acknowledges pushes. Returns true if the response with the ID
+    /// `answer` has arrived.
     fn read(&mut self, connection: &mut Connection, answer: Option<u32>) -> std::io::Result<bool> {
         let mut buffer = [0; 64 << 10];
         match connection.stream.read(&mut buffer) {
@@ -563,11 +568,12 @@ impl Client {
             && truth.broken.is_none()
         {
             truth.broken = Some(format!(
-                "client {} at {} is told of service {service} without {missing}, which lives: {list:?}, version {version}",
+                "client {} on node {} received a list of service {service} without the live \
+                 instance {missing}: {list:?}, version {version}",
                 self.number, self.at
             ));
         }
-        // As clients do: what is not newer is not taken.
+        // Like real clients, ignore a push whose version is not newer.
         let known = self.versions.entry(service).or_default();
         if version > *known {
             *known = version;

@@ -1,4 +1,4 @@
-//! The cases against a server of bare Bolt.
+//! Runs the test cases against a Bolt server without SOFARPC.
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -6,17 +6,17 @@ use std::process::ExitCode;
 use clap::Parser;
 use diwan_interop::cases::{Run, greetings};
 
-/// Greets in every version of Bolt; exit code 1 if an answer is wrong.
+/// Sends requests in every Bolt version. The exit code is 1 if a response is wrong.
 #[derive(Parser)]
 struct Arguments {
     /// Address of the server.
     host: std::net::IpAddr,
-    /// Its port.
+    /// Port of the server.
     port: u16,
-    /// Only these cases.
+    /// Run only these cases.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// Not these cases.
+    /// Skip these cases.
     #[arg(long, value_delimiter = ',')]
     skip: Vec<String>,
 }

@@ -1,4 +1,4 @@
-//! Bare Bolt, without SOFARPC above it.
+//! A Bolt server without SOFARPC.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use diwan::net::bolt::{Bolt, SessionOptions};
 use diwan::net::{Server, ServerOptions};
 use diwan_interop::Greeter;
 
-/// Answers greetings on 127.0.0.1.
+/// Responds to `Greeting` requests on 127.0.0.1.
 #[derive(Parser)]
 struct Arguments {
-    /// Where to listen.
+    /// Port to listen on.
     port: u16,
 }
 

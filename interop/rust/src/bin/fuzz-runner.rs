@@ -1,4 +1,5 @@
-//! Runs the fuzz targets without a fuzzer: damaged golden frames from a seed, on stable Rust.
+//! Runs the fuzz targets on stable Rust without libFuzzer, by mutating recorded frames with a
+//! seeded generator.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use clap::Parser;
 use diwan_bolt::{Decoded, decode};
 use diwan_hessian::testing::{Random, mutate};
 
-/// A function that takes any bytes, and what it is to be fed with.
+/// A fuzz target and the kind of input that it expects.
 struct Target {
     name: &'static str,
     run: fn(&[u8]),
@@ -22,59 +23,59 @@ struct Target {
 enum Feed {
     Frames,
     Contents,
-    /// Files of the write-ahead log, and descriptions of some.
+    /// Write-ahead log segments, and descriptions from which segments are built.
     Segments,
     /// Recorded messages between members of a JRaft group.
     Raft,
-    /// Batches of such messages.
+    /// Batches of Raft messages.
     Batch,
-    /// What members may say to one.
+    /// Messages to a Raft member.
     Member,
-    /// What is said first on a connection between nodes.
+    /// Handshakes between nodes.
     Hello,
-    /// What clients and servers of a registry say.
+    /// Messages between registry clients and servers.
     Registry,
-    /// What other nodes of a registry say to one.
+    /// Messages between registry nodes.
     Nodes,
     /// A registry's journal on disk.
     Journal,
-    /// What clients and servers of ZooKeeper say.
+    /// ZooKeeper packets.
     ZooKeeper,
-    /// What Dubbo's clients and servers say.
+    /// Dubbo frames.
     Dubbo,
     /// Configurations of the network proxy.
     Mesh,
-    /// What Nacos' clients say.
+    /// Requests of Nacos clients.
     Nacos,
-    /// What MySQL's clients and servers say until somebody is logged in.
+    /// MySQL handshake and authentication packets.
     MySql,
-    /// Statements for a sharded database, and its rules.
+    /// SQL statements and sharding rules.
     Sharding,
-    /// What RocketMQ's clients say.
+    /// Requests of RocketMQ clients.
     RocketMq,
     /// Logs of the message queue.
     Queues,
-    /// Values of configurations.
+    /// Configuration values.
     Values,
-    /// What Seata's clients and coordinators say.
+    /// Seata frames.
     Seata,
-    /// Sagas' machines, and expressions.
+    /// Saga definitions and expressions.
     Machines,
-    /// Blocks of logs in engines, and the records beside them.
+    /// Blocks and metadata records in external log stores.
     Blocks,
-    /// What Sentinel's clients ask a token server.
+    /// Token requests of Sentinel clients.
     Tokens,
-    /// What a token server reads besides: commands, programs, other nodes, its log.
+    /// Other input of a token server: commands, messages from applications and nodes, and its log.
     Quota,
-    /// Rules for limits and breakers, and calls to play through them.
+    /// Flow and circuit breaker rules, and calls to run against them.
     Guard,
-    /// What OpenTelemetry's and Zipkin's libraries send.
+    /// OTLP and Zipkin requests.
     Spans,
     /// Blocks of stored spans.
     Columns,
-    /// What SOFALookout's clients, programs and other nodes say to a store of traces.
+    /// Requests to the trace store from SOFALookout clients, applications and other nodes.
     Traces,
-    /// Lines of SOFATracer's logs, and its headers.
+    /// SOFATracer log lines and headers.
     Digests,
     /// Backups and their parts.
     Backups,
@@ -243,9 +244,10 @@ const TARGETS: [Target; 32] = [
     },
 ];
 
-/// One frame a line.
+/// Recorded JRaft frames in hexadecimal, one per line.
 const RAFT_FRAMES: &str = include_str!("../../../../wire/jraft/tests/frames.txt");
-/// The same, behind three words: in Seata's own serializer, in others, and compressed.
+/// Recorded Seata frames with several serializers and compressors. The frame is the fourth word of
+/// each line.
 const SEATA_FRAMES: [&str; 9] = [
     include_str!("../../../../wire/seata/tests/frames/conversation.hex"),
     include_str!("../../../../wire/seata/tests/frames/hessian/seata-2.6.0.hex"),
@@ -258,28 +260,29 @@ const SEATA_FRAMES: [&str; 9] = [
     include_str!("../../../../wire/seata/tests/frames/zstd/seata-2.6.0.hex"),
 ];
 
-/// The seed of the first half of each target's time; the other half has a fresh one.
+/// The seed for the first half of each target's time. The second half uses a new seed.
 const FIXED_SEED: u64 = 7;
 const FRAME_BYTES_MAX: usize = 1 << 20;
 
-/// Feeds every target with damaged frames. A panic prints the seed and the number of the input, which make it again.
+/// Runs every target with mutated inputs. After a panic, it prints the seed and the input number
+/// that reproduce it.
 #[derive(Parser)]
 struct Arguments {
-    /// A folder of recorded frames, `PAIR/CASE.hex`.
+    /// Directory of recorded frames, named `PAIR/CASE.hex`.
     frames: PathBuf,
-    /// How long each target runs.
+    /// Running time of each target, in seconds.
     #[arg(long, default_value_t = 10)]
     seconds: u64,
-    /// Only this target.
+    /// Run only this target.
     #[arg(long)]
     target: Option<String>,
-    /// Only this seed.
+    /// Use only this seed.
     #[arg(long)]
     seed: Option<u64>,
-    /// Only this input of the seed.
+    /// Run only the input with this number.
     #[arg(long)]
     input: Option<u64>,
-    /// Writes the corpus for cargo-fuzz below this folder, one file for each input, and runs nothing.
+    /// Write the corpus for cargo-fuzz to this directory, one file per input, and exit.
     #[arg(long)]
     corpus: Option<PathBuf>,
 }
@@ -308,7 +311,7 @@ fn main() -> ExitCode {
         let only = arguments.target.as_deref();
         only.is_none_or(|name| name == target.name)
     };
-    // Targets only compute: each core has one.
+    // Targets are CPU-bound, so run one per core.
     let targets = Mutex::new(TARGETS.iter().filter(wanted));
     let work = || {
         loop {
@@ -324,7 +327,7 @@ fn main() -> ExitCode {
     };
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let result = thread::scope(|scope| {
-        // As much stack as the main thread has: this is no release build.
+        // Use the main thread's stack size, because debug builds need much stack.
         let start = |_| {
             thread::Builder::new()
                 .stack_size(8 << 20)
@@ -343,7 +346,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Feeds one target for its time.
+/// Runs one target, and divides its time evenly among the seeds.
 fn feed(
     target: &Target,
     corpus: &[Vec<u8>],
@@ -372,7 +375,8 @@ fn fail(problem: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// How many inputs the target has borne, or which one it did not.
+/// Returns the number of inputs that ran, or the number and the bytes of the input that caused a
+/// panic.
 fn run(
     target: &Target,
     corpus: &[Vec<u8>],
@@ -394,7 +398,8 @@ fn run(
     }
 }
 
-/// The first inputs are the corpus itself, the others are made of it: each depends on its number alone.
+/// Returns the input with this number. The first inputs are the corpus itself. Each later one is a
+/// mutation that depends only on the seed and the number.
 fn input(corpus: &[Vec<u8>], seed: u64, number: u64) -> Vec<u8> {
     let whole = usize::try_from(number).ok().and_then(|at| corpus.get(at));
     if let Some(whole) = whole {
@@ -451,7 +456,7 @@ fn raft_messages() -> Vec<Vec<u8>> {
     lines.filter_map(raft_message).collect()
 }
 
-/// Every frame of a conversation: the last word of each line.
+/// Returns all recorded Seata frames.
 fn seata_frames() -> Vec<Vec<u8>> {
     let lines = SEATA_FRAMES.iter().flat_map(|file| file.lines());
     lines
@@ -460,7 +465,7 @@ fn seata_frames() -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Class and content of a frame, with a zero between them.
+/// Returns the class and the content of a frame, separated by a zero byte.
 fn raft_message(line: &str) -> Option<Vec<u8>> {
     let bytes = from_hex(line)?;
     match decode(&bytes, FRAME_BYTES_MAX) {
@@ -480,7 +485,7 @@ fn write_corpus(folder: &Path, frames: &[Vec<u8>]) -> io::Result<()> {
     Ok(())
 }
 
-/// The frames of every file, in an order that is the same everywhere.
+/// Reads the frames of all files in a deterministic order.
 fn read_frames(folder: &Path) -> io::Result<Vec<Vec<u8>>> {
     let mut files = Vec::new();
     for pair in fs::read_dir(folder)? {

@@ -1,26 +1,26 @@
-//! The cases against a server of the kitchen.
+//! Runs the test cases against a server of the `Kitchen` service.
 
 use std::process::ExitCode;
 
 use clap::Parser;
 use diwan_interop::cases::{Remote, Run, kitchen};
 
-/// Calls every case, then CALLS calls of changing content; exit code 1 if one is wrong.
+/// Runs every case, and then CALLS calls with random arguments. The exit code is 1 if a case fails.
 #[derive(Parser)]
 struct Arguments {
-    /// Where the server is.
+    /// Host of the server.
     host: String,
-    /// Its port.
+    /// Port of the server.
     port: u16,
-    /// Calls of changing content.
+    /// Number of calls with random arguments.
     calls: u32,
-    /// Only these cases.
+    /// Run only these cases.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// Not these cases.
+    /// Skip these cases.
     #[arg(long, value_delimiter = ',')]
     skip: Vec<String>,
-    /// What the changing content comes from.
+    /// Seed for the random arguments.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }

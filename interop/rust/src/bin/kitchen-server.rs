@@ -1,14 +1,15 @@
-//! The kitchen services over Bolt.
+//! A Bolt server for the `Kitchen` test services.
 
 use clap::Parser;
 use diwan_interop::{server, until_terminated};
 
-/// Serves Kitchen, its annex, PbKitchen and Echo on 127.0.0.1; SIGTERM stops it gracefully.
+/// Serves Kitchen (also with the unique ID `annex`), PbKitchen and Echo on 127.0.0.1. SIGTERM stops
+/// it gracefully.
 #[derive(Parser)]
 struct Arguments {
-    /// Where to listen.
+    /// Port to listen on.
     port: u16,
-    /// Threads for blocking methods.
+    /// Maximum number of threads for blocking methods.
     #[arg(long)]
     pool: Option<usize>,
 }

@@ -1,4 +1,4 @@
-//! One side of a service that is found through a registry, for a peer of another kind.
+//! A provider or consumer that finds a peer in another language through a registry.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use diwan_interop::until_terminated;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
-/// Until everything has come or gone.
+/// Maximum time to wait for a provider to appear or disappear.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Publishes a service, or calls it.
@@ -21,35 +21,35 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 struct Arguments {
     #[command(subcommand)]
     side: Side,
-    /// Where the registry tells its servers.
+    /// Address that serves the registry's server list.
     #[arg(long, global = true, default_value = "127.0.0.1:9603")]
     endpoint: String,
-    /// A ZooKeeper instead, as `zookeeper://127.0.0.1:2181/root`.
+    /// Use ZooKeeper as the registry, such as `zookeeper://127.0.0.1:2181/root`.
     #[arg(long, global = true)]
     zookeeper: Option<ZooKeeper>,
-    /// How long ZooKeeper waits for a peer that says nothing.
+    /// ZooKeeper session timeout, in milliseconds.
     #[arg(long, global = true, default_value_t = 4000)]
     session_timeout_ms: u64,
-    /// Tells this run's service apart.
+    /// Unique ID of the service, which separates test runs.
     #[arg(long, global = true, default_value = "")]
     unique_id: String,
 }
 
 #[derive(Subcommand)]
 enum Side {
-    /// Publishes until SIGTERM.
+    /// Publishes the service until SIGTERM.
     Provide {
-        /// Where to listen on 127.0.0.1.
+        /// Port to listen on, on 127.0.0.1.
         #[arg(long)]
         port: u16,
     },
-    /// Calls until the provider has gone.
+    /// Makes 1,000 calls and then waits for the provider to deregister.
     Consume,
-    /// Calls and says what changes, until SIGTERM.
+    /// Calls in a loop until SIGTERM, and prints provider changes and failed calls.
     Follow,
 }
 
-/// What the Java peer calls it.
+/// The echo service, under the Java peer's interface name.
 #[diwan::service(interface = "harness.SofaRpcPeer$Echo")]
 trait Echo {
     async fn echo(&self, text: String) -> String;
@@ -104,11 +104,14 @@ async fn consume(registry: &RegistryClient, unique_id: String) -> Result<(), Box
     if provider.weight != 70
         || provider.attributes.get("timeout").map(String::as_str) != Some("2000")
     {
-        return Err(format!("not what the provider says of itself: {provider:?}").into());
+        return Err(
+            format!("the provider has an unexpected weight or timeout: {provider:?}").into(),
+        );
     }
     let options = ConsumerOptions {
         unique_id,
-        // On a busy machine a JVM takes longer for its first answer than the 2 s that it publishes.
+        // On a busy host, a JVM's first response takes longer than the 2 s timeout that it
+        // publishes.
         timeout: WAIT_TIMEOUT,
         ..ConsumerOptions::default()
     };
@@ -116,7 +119,7 @@ async fn consume(registry: &RegistryClient, unique_id: String) -> Result<(), Box
     for call in 0..1000 {
         let text = format!("call {call}");
         if echo.echo(text.clone()).await? != text {
-            return Err("another answer".into());
+            return Err("the echo differs from the request".into());
         }
     }
     println!("ready");
@@ -126,7 +129,8 @@ async fn consume(registry: &RegistryClient, unique_id: String) -> Result<(), Box
     Ok(())
 }
 
-/// A call that is interrupted by the end of its server is a failed one; all others are to come through.
+/// Calls the service in a loop. Only calls that are in flight when their server exits are expected
+/// to fail.
 async fn follow(registry: &RegistryClient, unique_id: String) -> Result<(), Box<dyn Error>> {
     let mut list = registry.subscribe(&format!("harness.SofaRpcPeer$Echo:1.0:{unique_id}"));
     let options = ConsumerOptions {
@@ -146,7 +150,7 @@ async fn follow(registry: &RegistryClient, unique_id: String) -> Result<(), Box<
         let text = format!("call {calls}");
         match echo.echo(text.clone()).await {
             Ok(answer) if answer == text => {}
-            Ok(_) => return Err("another answer".into()),
+            Ok(_) => return Err("the echo differs from the request".into()),
             Err(error) => {
                 failed += 1;
                 println!("failed: {error}");

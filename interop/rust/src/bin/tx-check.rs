@@ -1,6 +1,8 @@
-//! Diwan's client of distributed transactions against any coordinator that speaks Seata's protocol: Diwan's, or the original.
-//! `tx-check 127.0.0.1:8091` prints `PASS` or `FAIL` for each scenario; the exit code is 1 if one failed. Several nodes are separated by
-//! commas. `tx-check serve 127.0.0.1:8091` is a participant for programs in other languages, and prints its address.
+//! Tests Diwan's transaction client against a Diwan or Seata coordinator.
+//!
+//! `tx-check 127.0.0.1:8091` prints `PASS` or `FAIL` for each scenario, and exits with 1 if one
+//! failed. Separate several nodes with commas. `tx-check serve 127.0.0.1:8091` runs a participant
+//! for applications in other languages, and prints its address.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -19,7 +21,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Error = Box<dyn std::error::Error>;
 
-/// Why the work of a transaction fails.
+/// An error from the body of a transaction.
 #[derive(Debug)]
 enum WorkError {
     Transaction(TransactionError),
@@ -38,14 +40,14 @@ impl From<RpcError<NoException>> for WorkError {
     }
 }
 
-/// What the second phase of an action does next.
+/// A fault to inject into the next second-phase call.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mishap {
     Fails,
     Panics,
 }
 
-/// What was done, in order, and what is to go wrong.
+/// The steps that were applied, in order, and the faults to inject.
 #[derive(Clone, Default)]
 struct Account {
     steps: Arc<Mutex<Vec<String>>>,
@@ -70,9 +72,9 @@ struct Change {
 impl Change {
     fn second_phase(&self, word: &str, cents: i64) -> Result<(), String> {
         let mishap = lock(&self.account.mishaps).pop_front();
-        assert!(mishap != Some(Mishap::Panics), "as it was to");
+        assert!(mishap != Some(Mishap::Panics), "injected panic");
         if mishap == Some(Mishap::Fails) {
-            return Err("not now".into());
+            return Err("injected failure".into());
         }
         lock(&self.account.steps).push(format!("{word} {cents}"));
         Ok(())
@@ -108,18 +110,20 @@ impl TccAction for Change {
 
 fn cents(arguments: &std::collections::BTreeMap<String, i64>) -> Result<i64, String> {
     let cents = arguments.get("cents").copied();
-    cents.ok_or_else(|| "how many cents?".to_owned())
+    cents.ok_or_else(|| "the argument `cents` is missing".to_owned())
 }
 
 #[diwan::service(interface = "com.diwan.interop.Participant")]
 trait Participant {
-    /// Changes an account as part of the caller's transaction; says what went wrong.
+    /// Changes the account in the caller's transaction. Returns an error message, or an empty
+    /// string on success.
     async fn change(&self, cents: i64) -> String;
 
-    /// What was done since this was last asked.
+    /// Returns and clears the recorded steps.
     async fn steps(&self) -> Vec<String>;
 
-    /// Begins a transaction in which this account and that of the participant at `url` change; says what went wrong.
+    /// Runs a transaction that changes this account and that of the participant at `url`. Returns
+    /// an error message, or an empty string on success.
     async fn transfer(&self, url: String, cents: i64, cents_there: i64) -> String;
 }
 
@@ -171,7 +175,7 @@ fn consumer() -> ConsumerOptions {
     }
 }
 
-/// A participant with connections of its own.
+/// A participant with its own connections to the coordinator.
 struct Part {
     account: Account,
     tcc: Tcc<Change>,
@@ -212,7 +216,7 @@ impl Part {
         no_problem(self.client.change(cents).await?)
     }
 
-    /// What was done since this was last asked.
+    /// Returns and clears the recorded steps.
     fn steps(&self) -> Vec<String> {
         self.account.take()
     }
@@ -221,12 +225,14 @@ impl Part {
         lock(&self.account.mishaps).extend(mishaps);
     }
 
-    /// Waits for so many steps.
+    /// Waits until `count` steps are recorded, and returns them.
     async fn until(&self, count: usize) -> Result<Vec<String>, Error> {
         let began = Instant::now();
         while lock(&self.account.steps).len() < count {
             if began.elapsed() > WAIT_TIMEOUT {
-                return Err(format!("only {:?} was done", self.steps()).into());
+                return Err(
+                    format!("timed out waiting for more steps after {:?}", self.steps()).into(),
+                );
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -283,9 +289,9 @@ impl World {
         )?;
         let unknown = "127.0.0.1:8091:1";
         let status = self.client.commit(unknown).await?;
-        check("commit of an unknown one", status, GlobalStatus::Finished)?;
+        check("commit of an unknown XID", status, GlobalStatus::Finished)?;
         let status = self.client.report(unknown, GlobalStatus::Committed).await?;
-        check("report of an unknown one", status, GlobalStatus::Committed)
+        check("report of an unknown XID", status, GlobalStatus::Committed)
     }
 
     async fn commits(&self) -> Result<(), Error> {
@@ -366,10 +372,10 @@ impl World {
             };
             let work = async {
                 self.one.change(1).await?;
-                // The inner one fails, and the outer one does not mind.
+                // The inner transaction fails, and the outer one ignores the error.
                 let inner = inner.run(&self.client, async {
                     self.other.change(2).await?;
-                    Err::<(), _>(WorkError::Other("as it was to".into()))
+                    Err::<(), _>(WorkError::Other("injected failure".into()))
                 });
                 let _ = inner.await;
                 Ok::<_, WorkError>(())
@@ -396,7 +402,7 @@ async fn run(coordinator: &str) -> Result<bool, Error> {
         Err(error) => {
             passed = false;
             println!("FAIL {name}: {error}");
-            // What is left of it is no other scenario's.
+            // Clear the recorded steps, so that they do not affect the next scenario.
             world.one.steps();
             world.other.steps();
         }
@@ -414,22 +420,22 @@ async fn run(coordinator: &str) -> Result<bool, Error> {
         world.rolls_back().await,
     );
     said(
-        "a branch that fails or panics is told again",
+        "a branch that fails or panics is retried",
         world.tells_again().await,
     );
     said(
-        "the coordinator ends what takes too long",
+        "the coordinator rolls back a timed-out transaction",
         world.is_timed_out().await,
     );
     said(
-        "a branch after the end is refused",
+        "a branch of a finished transaction is rejected",
         world.refuses_a_late_branch().await,
     );
     said("nested transactions", world.nests().await);
     Ok(passed)
 }
 
-/// Until it is killed.
+/// Runs a participant until the process is killed.
 async fn serve(coordinator: &str) -> Result<bool, Error> {
     let part = Part::start(coordinator, "mixed")?;
     println!("listening on bolt://{}", part.server.local_addr());

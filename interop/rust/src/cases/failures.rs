@@ -1,4 +1,4 @@
-//! What fails, and how.
+//! Cases for exceptions, unknown methods, timeouts and overload.
 
 use std::time::{Duration, Instant};
 
@@ -14,12 +14,12 @@ fn some(text: &str) -> Option<String> {
     Some(text.into())
 }
 
-/// The error of a call that must fail.
+/// Returns the error of a call that must fail.
 pub(super) fn failed<T: std::fmt::Debug, E>(
     outcome: Result<T, RpcError<E>>,
 ) -> Result<RpcError<E>, Wrong> {
     match outcome {
-        Ok(answer) => Err(format!("an answer: {answer:?}").into()),
+        Ok(answer) => Err(format!("expected an error, got {answer:?}").into()),
         Err(error) => Ok(error),
     }
 }
@@ -31,14 +31,14 @@ fn refused<T: std::fmt::Debug, E: std::fmt::Display>(
 ) -> Outcome {
     let error = failed(outcome)?;
     let text = error.to_string();
-    equal(&Some(kind), &error.kind()).map_err(|_| format!("not {kind:?}: {text}"))?;
+    equal(&Some(kind), &error.kind()).map_err(|_| format!("expected {kind:?}, got: {text}"))?;
     is_true(&format!("{part:?} in {text:?}"), text.contains(part))
 }
 
 fn declared(error: RpcError<KitchenException>) -> Result<KitchenException, Wrong> {
     match error {
         RpcError::Exception(exception) => Ok(exception),
-        other => Err(format!("no KitchenException: {other}").into()),
+        other => Err(format!("expected a KitchenException, got: {other}").into()),
     }
 }
 
@@ -71,7 +71,7 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
     run.case("exception-cause", async {
         let thrown = declared(failed(kitchen.refuse_because(some("late"), 7).await)?)?;
         equal(&(some("late"), 7), &(thrown.message, thrown.code))?;
-        // SOFARPC's server cuts the cause off; a server may send it.
+        // SOFARPC's Java server strips the cause, but other servers may send it.
         let cause = thrown.cause.map(|cause| cause.to_string());
         let right = "java.lang.IllegalArgumentException: late:8";
         let holds = cause.as_deref().is_none_or(|cause| cause == right);
@@ -96,7 +96,7 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
     run.case("unknown-method", fry).await;
     let next = any(remote, KITCHEN, "nextInt", string);
     run.case("unknown-signature", next).await;
-    // What a server says that has no numbers for it: sofa-rpc-node's answers to all of these.
+    // For servers such as sofa-rpc-node, which report these failures only as text.
     run.special("error-texts", async {
         let error = failed(kitchen.refuse(some("closed \u{4e2d}"), 451).await)?;
         let text = error.to_string();
@@ -135,13 +135,13 @@ async fn timeout(remote: &Remote) -> Outcome {
         &format!("timed out after {took} ms"),
         (450..1100).contains(&took),
     )?;
-    // The late answer arrives in the middle of this; nobody may take it for his own.
+    // The late response arrives during these calls, and must not be matched to either of them.
     equal(&some("on time"), &hasty.echo(some("on time")).await?)?;
     sleep(Duration::from_secs(1)).await;
     equal(&some("after it"), &hasty.echo(some("after it")).await?)
 }
 
-/// For a server with one thread and no queue.
+/// Checks the busy error. The server must have one thread and no queue.
 async fn busy(remote: &Remote) -> Outcome {
     let kitchen: KitchenClient = remote.kitchen_with(ConsumerOptions { ..options() })?;
     let first = kitchen.slow(some("first"), 800);

@@ -1,4 +1,4 @@
-//! Calls without types.
+//! Cases for generic (untyped) calls.
 
 use diwan::hessian::Value;
 use diwan::rpc::RpcError;
@@ -64,7 +64,7 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
     .await;
 }
 
-/// One object as an argument, and in a list that is the other argument.
+/// Passes the same object as one argument and inside a list in the other argument.
 async fn list(remote: &Remote) -> Outcome {
     let fields = [("text", Value::str("t")), ("weight", Value::int(4))];
     let tag = Value::object("com.diwan.interop.Tag", fields);

@@ -1,4 +1,4 @@
-//! Bare Bolt: each version of the protocol on a connection of its own.
+//! Cases for Bolt without SOFARPC. Each protocol version uses its own connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -102,7 +102,9 @@ async fn cases(run: &mut Run, prefix: &str, caller: &Caller) {
         let outcome = peer
             .greet(caller.head, GREETING_CLASS, &greeting, short)
             .await;
-        let text = outcome.err().unwrap_or_else(|| "an answer".into());
+        let text = outcome
+            .err()
+            .unwrap_or_else(|| "the call succeeded unexpectedly".into());
         is_true(&text, text.contains("no response within"))?;
         sleep(Duration::from_millis(500)).await;
         equal(&Greeting::new("x", 1), &caller.greet("x", 0).await?)
@@ -129,5 +131,7 @@ async fn refusal(caller: &Caller, class: &[u8], text: &str) -> String {
     let greeting = Greeting::new(text, 5);
     let peer = caller.client.peer();
     let outcome = peer.greet(caller.head, class, &greeting, TIMEOUT).await;
-    outcome.err().unwrap_or_else(|| "an answer".into())
+    outcome
+        .err()
+        .unwrap_or_else(|| "the call succeeded unexpectedly".into())
 }

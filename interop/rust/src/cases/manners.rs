@@ -1,4 +1,4 @@
-//! Manners of calling, the connection, the other services.
+//! Cases for invocation styles, heartbeats, and the echo and protobuf services.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -52,7 +52,7 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
         let caller = kitchen.clone();
         let call = async move { caller.refuse(some("no"), 3).await };
         client::callback(call, |outcome| {
-            // Nobody receives what comes too late.
+            // The receiver is gone if the test has timed out.
             let _ = send.send(outcome);
         })
         .map_err(|error| error.to_string())?;
@@ -65,7 +65,8 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
     })
     .await;
     run.case("overtaking", async {
-        // Two calls under way on one connection: the quick answer does not wait for the slow one.
+        // With two calls in flight on one connection, the quick response does not wait for the slow
+        // one.
         let order = Mutex::new(Vec::new());
         let call = async |text: &str, delay_ms| {
             let answer = kitchen.slow(some(text), delay_ms).await;
@@ -126,7 +127,7 @@ async fn heartbeat(remote: &Remote) -> Outcome {
     let connect = |addr: SocketAddr| {
         Client::connect(addr, options.clone()).map_err(|error| error.to_string())
     };
-    // First proof that this can fail: a server that never answers loses the connection.
+    // As a control, a connection to a server that never responds must be closed.
     let deaf = TcpListener::bind("127.0.0.1:0")
         .await
         .and_then(|deaf| deaf.local_addr().map(|addr| (deaf, addr)));
@@ -148,11 +149,11 @@ async fn heartbeat(remote: &Remote) -> Outcome {
     let events = events();
     let is_deaf = |event: &(SocketAddr, String)| event.0 == deaf_addr;
     is_true(
-        "a connection without heartbeat answers is closed",
+        "a connection without heartbeat responses is closed",
         events.iter().any(is_deaf),
     )?;
     is_true(
-        &format!("only that one: {events:?}"),
+        &format!("no other connection is closed: {events:?}"),
         events.iter().all(is_deaf),
     )?;
     equal(&PeerState::Connected, &answered.state())
@@ -219,7 +220,7 @@ async fn protobuf(run: &mut Run, remote: &Remote) {
         ..Cook::default()
     };
     run.case("protobuf", cooks(vec![plain, cook()])).await;
-    // SOFARPC's own server takes a message without bytes for none at all and fails.
+    // SOFARPC's Java server treats an empty message as a missing one, and fails.
     run.special("protobuf-empty", cooks(vec![Cook::default()]))
         .await;
     run.case("protobuf-error", async {

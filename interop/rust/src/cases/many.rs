@@ -1,4 +1,4 @@
-//! Many calls, each with content of its own, each answer compared.
+//! Cases that make many calls with random arguments and check each response.
 
 use diwan::hessian::JavaArray;
 
@@ -86,9 +86,9 @@ async fn text(kitchen: &KitchenClient, local: &KitchenService, random: &mut Rand
     )
 }
 
-/// A dish with a name of its own.
+/// Sends a dish with a random name.
 async fn object(kitchen: &KitchenClient, local: &KitchenService, random: &mut Random) -> Outcome {
-    // Not 0, whose weight a Node server gives a sign.
+    // Avoid 0, because the Node.js server negates a zero weight to a signed zero.
     let n = 1 + random.below(1000) as i32;
     let mut sent = dish(n);
     sent.item.name = Some(random.text(50));
@@ -99,7 +99,8 @@ async fn object(kitchen: &KitchenClient, local: &KitchenService, random: &mut Ra
     )
 }
 
-/// One object with a field of every kind; a case of its own because sofa-rpc-node cannot express it.
+/// Sends objects with a field of every type. This is a separate case because sofa-rpc-node cannot
+/// express such objects.
 async fn everythings(remote: &Remote, calls: u32, seed: u64) -> Outcome {
     let mut random = Random::new(seed);
     for _ in 0..calls {
@@ -110,7 +111,7 @@ async fn everythings(remote: &Remote, calls: u32, seed: u64) -> Outcome {
     Ok(())
 }
 
-/// Eight callers on one connection.
+/// Runs eight concurrent callers on one connection.
 async fn concurrent(remote: &Remote, seed: u64) -> Outcome {
     let callers: Vec<_> = (0..8)
         .map(|caller| {

@@ -1,4 +1,5 @@
-//! The cases of the kitchen against any server of it, named as the Java client names them.
+//! Test cases for any server of the `Kitchen` service. They have the same names as in the Java
+//! client.
 
 mod failures;
 mod generic;
@@ -20,10 +21,10 @@ pub use greetings::greetings;
 
 use crate::{KitchenClient, KitchenService};
 
-/// What of a wrong answer is shown.
+/// Maximum number of characters of a wrong response to print.
 const SHOWN_MAX: usize = 300;
 
-/// Why a case is wrong.
+/// The reason why a case failed.
 #[derive(Debug)]
 pub struct Wrong(String);
 
@@ -45,10 +46,10 @@ impl From<String> for Wrong {
     }
 }
 
-/// How a case ends.
+/// The result of a case.
 pub type Outcome = Result<(), Wrong>;
 
-/// Which cases run, and how many were wrong.
+/// The selection of cases to run, and the counts of their results.
 #[derive(Debug, Default)]
 pub struct Run {
     only: BTreeSet<String>,
@@ -59,7 +60,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// Of the cases in `only`, or all of them if it is empty, without those in `skip`.
+    /// Selects the cases in `only`, or all cases if it is empty, except those in `skip`.
     pub fn new(only: Vec<String>, skip: Vec<String>) -> Self {
         Self {
             only: only.into_iter().collect(),
@@ -68,7 +69,7 @@ impl Run {
         }
     }
 
-    /// Runs a case, if it is wanted, and prints how it ended.
+    /// Runs a case if it is selected, and prints its result.
     pub async fn case(&mut self, name: &str, work: impl Future<Output = Outcome>) {
         self.seen.insert(name.into());
         if (self.only.is_empty() || self.only.contains(name)) && !self.skip.contains(name) {
@@ -76,7 +77,7 @@ impl Run {
         }
     }
 
-    /// A case that wants a server of its own: it runs only when named.
+    /// Runs a case that needs a specially configured server. It runs only if `only` names it.
     pub async fn special(&mut self, name: &str, work: impl Future<Output = Outcome>) {
         self.seen.insert(name.into());
         if self.only.contains(name) {
@@ -95,7 +96,8 @@ impl Run {
         }
     }
 
-    /// Prints the sum; whether all is well.
+    /// Prints the totals. Returns true if at least one case ran, all passed, and all selected names
+    /// exist.
     pub fn finish(self) -> bool {
         let unknown: Vec<&String> = (self.only.iter().chain(&self.skip))
             .filter(|name| !self.seen.contains(*name))
@@ -108,19 +110,20 @@ impl Run {
     }
 }
 
-/// A server of the kitchen.
+/// A client for the `Kitchen` server under test.
 pub struct Remote {
     url: String,
     kitchen: KitchenClient,
-    /// Knows what the answers should be.
+    /// A local implementation that computes the expected responses.
     local: KitchenService,
 }
 
 impl Remote {
-    /// At an address.
+    /// Creates a client for the server at `host` and `port`.
     ///
     /// # Errors
-    /// When it is malformed.
+    ///
+    /// Fails if the address is malformed.
     pub fn new(host: &str, port: u16) -> Result<Self, Wrong> {
         let url = format!("bolt://{host}:{port}");
         Ok(Self {
@@ -134,7 +137,7 @@ impl Remote {
         Ok(KitchenClient::direct(&self.url, options)?)
     }
 
-    /// A consumer without types.
+    /// Returns a consumer for generic calls to `interface`.
     fn any(&self, interface: &str) -> Result<Consumer, Wrong> {
         let version = "1.0".into();
         let options = ConsumerOptions {
@@ -147,8 +150,9 @@ impl Remote {
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Heartbeats that are soon enough to be seen, values as deep as the cases want, and the time that Node takes for ten megabytes on a busy
-/// machine, where it answers nothing else.
+/// Returns the consumer options for all cases. Heartbeats are frequent enough to be observed, and
+/// the depth limit fits the `deep` case. Timeouts are long because a 10 MB message blocks the
+/// Node.js server on a busy host.
 fn options() -> ConsumerOptions {
     ConsumerOptions {
         timeout: WAIT_TIMEOUT,
@@ -165,7 +169,7 @@ fn options() -> ConsumerOptions {
     }
 }
 
-/// Runs every case, and `calls` calls of changing content.
+/// Runs every case, including `calls` calls with random arguments.
 pub async fn kitchen(run: &mut Run, remote: &Remote, calls: u32, seed: u64) {
     values::run(run, remote).await;
     structures::run(run, remote).await;
@@ -175,7 +179,8 @@ pub async fn kitchen(run: &mut Run, remote: &Remote, calls: u32, seed: u64) {
     many::run(run, remote, calls, seed).await;
 }
 
-/// The remote answer to each input against the local one, as they are or as the view shows them.
+/// Runs a case that compares the remote and the local response for each input. The optional view
+/// converts both before the comparison.
 macro_rules! each {
     ($run:ident, $remote:ident, $name:literal, $method:ident, $inputs:expr) => {
         each!(
@@ -227,7 +232,7 @@ fn is_true(what: &str, holds: bool) -> Outcome {
     if holds {
         Ok(())
     } else {
-        Err(Wrong(format!("not so: {what}")))
+        Err(Wrong(format!("assertion failed: {what}")))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Enums, collections, objects and their identity.
+//! Cases for enums, collections, objects and object identity.
 
 use std::collections::{HashMap, HashSet};
 
@@ -16,12 +16,12 @@ fn dish_map(size: i32) -> HashMap<String, Dish> {
     (0..size).map(|n| (format!("key-{n}"), dish(n))).collect()
 }
 
-/// What a value with identity holds.
+/// Formats a value, so that shared references can be compared by content.
 fn text<T: std::fmt::Debug>(value: T) -> String {
     format!("{value:?}")
 }
 
-#[expect(clippy::too_many_lines, reason = "a table")]
+#[expect(clippy::too_many_lines, reason = "a flat list of cases")]
 pub(super) async fn run(run: &mut Run, remote: &Remote) {
     let (salt, chili) = (Some(Spice::Salt), Some(Spice::Chili));
     each!(run, remote, "enum", next_spice, [salt, chili, None]);
@@ -185,7 +185,7 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
     })
     .await;
     run.case("ring", rings(remote, 40)).await;
-    // next of next of next ..., 400 levels deep on the wire.
+    // The `next` references are nested 400 levels deep on the wire.
     run.case("deep", async {
         equal(&400, &remote.kitchen.reach(ring(400)).await?)?;
         rings(remote, 400).await

@@ -1,4 +1,4 @@
-//! Scalar values.
+//! Cases for scalar values.
 
 use diwan::hessian::{BigInteger, Date, LocalDateTime, Locale};
 
@@ -18,7 +18,7 @@ fn texts(values: &[&str]) -> Vec<Option<String>> {
     values.iter().map(|text| Some((*text).into())).collect()
 }
 
-#[expect(clippy::too_many_lines, reason = "a table")]
+#[expect(clippy::too_many_lines, reason = "a flat list of cases")]
 pub(super) async fn run(run: &mut Run, remote: &Remote) {
     each!(run, remote, "boolean", not, [true, false]);
     each!(run, remote, "byte", next_byte, [0, -128, 127, 47, -16]);
@@ -83,7 +83,7 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
         f32::NAN,
         f32::INFINITY,
     ];
-    // By their bits, so that NaN equals itself.
+    // Compare the bits, so that NaN equals itself.
     each!(run, remote, "float", half_float, floats, f64::to_bits);
     let doubles = [
         0.0,
