@@ -1,7 +1,7 @@
 import { svelte } from "@sveltejs/vite-plugin-svelte";
 import { defineConfig } from "vite";
 
-// Names without a checksum: the node serves three files, and what is committed changes where the source does.
+// File names have no hash, because the node serves three fixed paths and the build output is committed.
 export default defineConfig({
   plugins: [svelte()],
   base: "/",

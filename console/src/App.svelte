@@ -11,10 +11,10 @@
     document.title = `${route.id || current?.title} · Diwan`;
   });
 
-  // A narrow bar has room for five of the pages.
+  // A narrow navigation bar shows only five pages, so scroll to the current one.
   $effect(() => document.querySelector(`nav a[href="${link(current?.name ?? "")}"]`)?.scrollIntoView({ inline: "center", block: "nearest" }));
 
-  // Only the console for other machines is encrypted, and only there is a login.
+  // Only the remote console uses HTTPS, and only it has a login.
   const hasLogin = location.protocol === "https:";
   if (hasLogin) fetch("/whoami").then(async (response) => (live.user = response.ok ? await response.json() : undefined), () => {});
   async function logOut() {
@@ -41,7 +41,7 @@
     try {
       localStorage.setItem("theme", theme);
     } catch {
-      // It holds until the page is closed.
+      // Without local storage, the theme lasts until the page is closed.
     }
   }
 
@@ -78,7 +78,7 @@
 
 <svelte:window onkeydown={pressed} />
 
-<a class="skip" href="#main" onclick={(event) => { event.preventDefault(); document.getElementById("main")?.focus(); }}>To the content</a>
+<a class="skip" href="#main" onclick={(event) => { event.preventDefault(); document.getElementById("main")?.focus(); }}>Skip to content</a>
 <header>
   <a class="brand" href={link("overview")}>Diwan</a>
   <nav aria-label="Pages">
@@ -86,15 +86,15 @@
       {@const needs = page.needs?.() ?? 0}
       <a href={link(page.name)} aria-current={page === current ? "page" : undefined}>
         <svg viewBox="0 0 24 24" aria-hidden="true"><path d={page.sign} /></svg>{page.title}
-        {#if needs}<span class="count" title="need somebody">{needs}</span>{/if}
+        {#if needs}<span class="count" title="Items that need attention">{needs}</span>{/if}
       </a>
     {/each}
   </nav>
   <div class="right">
     <span class="live" class:lost={!isLive} role="status">{isLive ? "live" : `last seen ${span(silence)} ago`}</span>
     {#if hasLogin}<button type="button" class="plain" onclick={logOut} title={live.user && `${live.user.name}, ${live.user.role}`}>Log out</button>{/if}
-    <button type="button" class="plain" onclick={turn} aria-label="Light or dark">◐</button>
-    <button type="button" class="plain explains" onclick={() => help.showModal()} aria-label="Keys"><kbd>?</kbd></button>
+    <button type="button" class="plain" onclick={turn} aria-label="Toggle dark mode">◐</button>
+    <button type="button" class="plain explains" onclick={() => help.showModal()} aria-label="Keyboard shortcuts"><kbd>?</kbd></button>
   </div>
 </header>
 <main id="main" tabindex="-1" class:one={!!route.id}>
@@ -102,13 +102,13 @@
   {#each live.refused ? [live.refused] : gaps() as gap (gap)}<p class="card pad trouble sentence" role="status">{gap}</p>{/each}
   {#if current}<current.component />{/if}
 </main>
-<dialog bind:this={help} aria-label="Keys">
-  <h2>Keys</h2>
+<dialog bind:this={help} aria-label="Keyboard shortcuts">
+  <h2>Keyboard shortcuts</h2>
   <dl>
-    <dt><kbd>/</kbd></dt><dd>filter</dd>
-    <dt><kbd>↑</kbd> <kbd>↓</kbd></dt><dd>rows, also <kbd>k</kbd> <kbd>j</kbd></dd>
-    <dt><kbd>Enter</kbd></dt><dd>open</dd>
-    <dt><kbd>Esc</kbd></dt><dd>back</dd>
+    <dt><kbd>/</kbd></dt><dd>Filter</dd>
+    <dt><kbd>↑</kbd> <kbd>↓</kbd></dt><dd>Previous or next row (also <kbd>k</kbd> <kbd>j</kbd>)</dd>
+    <dt><kbd>Enter</kbd></dt><dd>Open the row</dd>
+    <dt><kbd>Esc</kbd></dt><dd>Back to the list</dd>
     {#each pages as page (page.name)}<dt><kbd>g</kbd> <kbd>{page.key}</kbd></dt><dd>{page.title}</dd>{/each}
   </dl>
   <form method="dialog"><button class="main">Close</button></form>

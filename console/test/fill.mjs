@@ -1,8 +1,8 @@
-// Something for each page of the console to show, with a name that tries to be more than text.
+// Creates data for each page of the console, with names that attempt HTML injection.
 import { once } from "node:events";
 import { connect, createServer } from "node:net";
 
-/** A request of Seata's protocol: its type, and fields that are texts, numbers or bytes. */
+/** Encodes a Seata request from its type and its fields, which are strings, numbers or bytes. */
 function seata(type, ...fields) {
   const number = (value, bytes) => Buffer.from(value.toString(16).padStart(2 * bytes, "0"), "hex");
   const sized = (value) => (typeof value === "string" ? [number(Buffer.byteLength(value), 2), Buffer.from(value)] : [value]);
@@ -11,13 +11,13 @@ function seata(type, ...fields) {
   return Buffer.concat([Buffer.from([0xda, 0xda, 1]), number(16 + body.length, 4), Buffer.from([0, 16, 0, 1, 0]), number(type, 4), body]);
 }
 
-/** A text with four bytes of length. */
+/** Encodes a string with a four-byte length. */
 const longText = (text) => [Buffer.byteLength(text), Buffer.from(text)];
 
-/** JSON whose numbers may be beyond 2^53. */
+/** Encodes JSON whose integers may exceed 2^53. */
 const json = (body) => JSON.stringify(body, (_, value) => (typeof value === "bigint" ? `big ${value}` : value))?.replace(/"big (\d+)"/g, "$1");
 
-/** The port of a service that answers each call of Bolt's with nothing, which is its success. */
+/** Starts a Bolt service that returns an empty success for every call, and returns its port. */
 async function willing(host) {
   const type = Buffer.from("com.alipay.sofa.rpc.core.response.SofaResponse");
   const content = Buffer.concat([Buffer.from([0x4f, 0x90 + type.length]), type, Buffer.from("\x91\x07isError\x6f\x90F", "latin1")]);
@@ -28,7 +28,7 @@ async function willing(host) {
   return server.address().port;
 }
 
-/** The pages of one service, one saga, one transaction and one trace. */
+/** Creates the data, and returns the detail pages of one service, saga, transaction and trace. */
 export async function fill(host, name, until) {
   const long = name + "x".repeat(10_000);
   const headers = { "content-type": "application/json" };
@@ -46,7 +46,7 @@ export async function fill(host, name, until) {
   const States = { [name]: { ...step, CompensateState: "Undo", Next: "Done", Retry }, Undo: step, Done: { Type: "Succeed" } };
   await post(8790, "/saga/v1/machines", { Name: "wait", StartState: name, States });
   await post(8790, "/saga/v1/sagas", { id: "one", machine: "wait", params: { long, order: 924498652037120123n }, wait_ms: 0 });
-  // The debit is made, the credit finds no service.
+  // The debit succeeds, and the credit's service is unreachable.
   const money = (effect, account) => ({ IsForUpdate: true, Extensions: { effect, account: `$.[${account}]`, amount: "$.[cents]" } });
   const Debit = { ...step, ServiceName: `bolt://${host}:${await willing(host)}/com.x.Accounts:1.0`, ...money("debit", "from"), Next: "Credit" };
   const Credit = { ...step, ...money("credit", "to"), Status: { "$Exception{java.lang.Throwable}": "UN" }, Next: "Done" };

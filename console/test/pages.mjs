@@ -1,7 +1,7 @@
-// The console in a real browser, with a node and what people do on it: node test/pages.mjs DIWAN [CHROMIUM]
-// Each page at 400 and 1,200 pixels, light and dark, has no finding of axe-core and no line that runs out of it; users' text stays text;
-// a change shows by itself; keys, filter and actions work.
-// CONSOLE_BUILD=build takes script and style from there, not out of the binary; CONSOLE_PICTURES=DIR keeps a picture of each page.
+// Tests the console in a real browser against a real node: node test/pages.mjs DIWAN [CHROMIUM]
+// Every page must pass axe-core and fit the viewport, at 1,200 pixels in light mode and at 400 pixels in dark mode.
+// The test also checks HTML escaping, live updates, keyboard shortcuts, the filter and the actions.
+// CONSOLE_BUILD=build serves the script and the styles from that directory. CONSOLE_PICTURES=DIR saves a screenshot of each page.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -16,7 +16,7 @@ const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.mi
 const PAGES = ["overview", "services", "sagas", "transactions", "cluster", "configuration", "jobs", "queues", "limits", "traces"];
 const EVIL = '<img src=x onerror="document.title=1">';
 
-// An address of its own, where all its ports are free.
+// Use a separate loopback address, where all default ports are free.
 const host = `127.33.${process.pid % 250}.1`;
 const folder = mkdtempSync(join(tmpdir(), "console-"));
 const admin = `${host}:8790`;
@@ -31,7 +31,7 @@ async function until(what, is) {
     if (await is().catch(() => false)) return;
     await new Promise((resolve) => setTimeout(resolve, 50));
   }
-  throw new Error(`not within 30 s: ${what}\n${log.join("").slice(-2000)}`);
+  throw new Error(`timed out after 30 s: ${what}\n${log.join("").slice(-2000)}`);
 }
 
 let browser;
@@ -79,20 +79,20 @@ try {
   await shows("just-ended");
   await open("sagas/one");
   await shows("924498652037120123");
-  await shows(/The call has failed \d+ times?, and is made again/);
+  await shows(/The call has failed \d+ times? and is retried automatically/);
   await open("sagas/P-91");
-  await shows("990 left A0001 and has not reached A0704");
-  await shows(/Credit again (in|now)/);
+  await shows("990 was debited from A0001 but not credited to A0704");
+  await shows(/Credit will be retried (in|now)/);
   await open(details.find((name) => name.startsWith("services/")));
-  await shows(/diwan registry instances .*\ufffd/);
+  await shows(/diwan registry get .*\ufffd/);
   await open(details.find((name) => name.startsWith("transactions/")));
-  await shows("It waits for stock-db");
+  await shows("Waiting for stock-db");
   await shows("stock:7");
   await open("overview");
-  await shows(/The oldest began .* ago; the next try is/);
-  await shows("no executor is there");
-  await shows("a service that fails");
-  console.log("ok pages say who is waited for, since when, and what comes next");
+  await shows(/The oldest started .* ago\. The next retry is/);
+  await shows("no registered executor");
+  await shows("retrying a failed call");
+  console.log("ok pages show what is blocked, since when, and the next retry");
 
   await page.setViewportSize({ width: 1200, height: 800 });
   async function act(label) {
@@ -101,20 +101,20 @@ try {
     await page.getByRole("button", { name: `${label}…` }).waitFor({ state: "detached" });
   }
   await open(details.find((name) => name.startsWith("transactions/")));
-  await act("Settled by hand");
-  await shows("settled elsewhere");
+  await act("Mark as resolved");
+  await shows("resolved externally");
   await open("sagas/P-91");
-  await act("Settled by hand");
-  await act("Bring it back");
-  await shows("wants a decision");
+  await act("Mark as resolved");
+  await act("Reload from archive");
+  await shows("needs manual action");
   await open("configuration/public%2FDEFAULT_GROUP%2Fshop.toml");
-  await act("Take it back");
-  console.log("ok what is settled asks for nothing more");
+  await act("Stop gray release");
+  console.log("ok resolved items offer no further action");
 
   await page.goto(`http://${admin}/#/jobs`);
   await page.getByText(EVIL).first().waitFor();
   assert.equal(await page.title(), "Jobs · Diwan");
-  console.log("ok users' text stays text");
+  console.log("ok user-supplied text is escaped");
 
   const began = Date.now();
   assert.ok((await ask("PUT", "/job/v1/jobs/later", { app: "bank", handler: "later" })).ok);
@@ -138,7 +138,7 @@ try {
   await page.keyboard.press("c");
   await page.getByRole("heading", { name: /Healthy: single node/ }).waitFor();
   await page.keyboard.press("?");
-  await page.getByRole("dialog", { name: "Keys" }).waitFor();
+  await page.getByRole("dialog", { name: "Keyboard shortcuts" }).waitFor();
   console.log("ok keys, filter, an action");
 
   await page.keyboard.press("Escape");
@@ -147,15 +147,15 @@ try {
     await page.evaluate((value) => Object.defineProperty(document, "hidden", { value, configurable: true }).dispatchEvent(new Event("visibilitychange")), isHidden);
     await streams(isHidden ? 0 : 1);
   }
-  console.log("ok a tab that nobody sees holds no connection");
+  console.log("ok a hidden tab holds no connection");
 
-  // What a node of a cluster says: two have pushed the same version, a third one is silent.
+  // Simulate a cluster in which two nodes have pushed the same version and a third does not respond.
   const push = [{ version: 7, unix_ms: Date.now(), receivers: 1, acknowledged: 0, acknowledged_ms: null }];
   const body = { nodes: { "a:1": push, "b:1": push, "c:1": { error: "no answer" } } };
   const events = ["push-history", "subscribers"].map((what) => `data: ${JSON.stringify({ path: `/registry/v1/${what}?service=x`, status: 200, body })}\n\n`);
   await page.route(/service%3Dx/, (route) => route.fulfill({ contentType: "text/event-stream", body: events.join("") }));
   await open("services/x");
-  await shows("c:1 does not answer");
+  await shows("c:1 did not respond");
   await page.getByText("0 of 1").nth(1).waitFor();
   await open("overview");
   await page.getByText("live", { exact: true }).waitFor();
@@ -164,7 +164,7 @@ try {
   assert.deepEqual(errors, []);
   node.kill("SIGKILL");
   await page.getByText(/last seen/).waitFor();
-  console.log("ok a lost connection says how old the page is");
+  console.log("ok a lost connection shows the age of the data");
 } finally {
   await browser?.close();
   node.kill("SIGKILL");

@@ -1,4 +1,4 @@
-// Questions that more than one page asks.
+// Admin API queries that several pages share.
 
 import type { ClusterStatus, SagaList, ServiceList, TransactionList } from "./api";
 import { read } from "./live.svelte";
@@ -8,7 +8,7 @@ export const SERVICES = "/registry/v1/services?everywhere=true";
 export const STUCK_SAGAS = "/saga/v1/sagas?stuck=true";
 export const STUCK_TRANSACTIONS = "/tx/v1/transactions?stuck=true";
 
-/** What each node has said, and those that have said nothing. */
+/** Returns the entries from all nodes (`said`), and the nodes that did not respond (`silent`). */
 export function ofNodes<T>(path: string): { said: (T & { node: string })[]; silent: string[] } {
   const nodes = Object.entries(read<{ nodes: Record<string, T[] | { error: string }> }>(path)?.nodes ?? {});
   return {
@@ -17,7 +17,7 @@ export function ofNodes<T>(path: string): { said: (T & { node: string })[]; sile
   };
 }
 
-/** Whether a list has more than the node has sent. */
+/** Returns true if the node truncated the list. */
 export const hasMore = (path: string) => read<{ more?: boolean }>(path)?.more === true;
 
 export const cluster = () => read<ClusterStatus>(CLUSTER);
@@ -25,5 +25,5 @@ export const services = () => read<ServiceList>(SERVICES)?.services ?? [];
 export const stuckSagas = () => read<SagaList>(STUCK_SAGAS)?.sagas ?? [];
 export const stuckTransactions = () => read<TransactionList>(STUCK_TRANSACTIONS)?.transactions ?? [];
 
-/** Somebody wants them, and nobody offers them. */
+/** Returns the services that have subscribers but no instances. */
 export const missingServices = () => services().filter((one) => one.instances === 0 && one.subscribers > 0);

@@ -1,20 +1,20 @@
-// What the node answers, told by it as soon as it changes.
+// Live admin API responses. The node pushes each change as a server-sent event.
 
 export interface Answer {
   status: number;
   body: unknown;
-  /** What may be missing in it, and why. */
+  /** A warning that explains why the response may be incomplete or stale. */
   gaps: string | null;
 }
 
 class Live {
   answers: Record<string, Answer> = $state.raw({});
-  /** When the node was last heard of. */
+  /** Time of the last event from the node, in milliseconds since the Unix epoch. */
   seen = $state(Date.now());
   isConnected = $state(false);
-  /** Why the node tells this page nothing. */
+  /** The error message, if the node rejected the event stream. */
   refused = $state("");
-  /** Who has logged in, where there is a login. */
+  /** The logged-in user, if the console has a login. */
   user: { name: string; role: string } | undefined = $state();
   now = $state(Date.now());
 }
@@ -25,7 +25,7 @@ let source: EventSource | undefined;
 let wanted: string[] = [];
 let again: ReturnType<typeof setTimeout> | undefined;
 
-/** From now on these questions, and no others, have their newest answers. */
+/** Subscribes to these admin API paths, replacing the previous subscription. */
 export function watch(paths: string[]): void {
   const sorted = paths.filter((path, place) => paths.indexOf(path) === place).sort();
   if (sorted.join() === wanted.join()) return;
@@ -36,7 +36,7 @@ export function watch(paths: string[]): void {
 function connect(): void {
   clearTimeout(again);
   source?.close();
-  // A browser has six connections to a node: with one for each tab, the seventh would not load and no action would be sent.
+  // Browsers allow six connections per host. If hidden tabs kept their streams, six tabs would block all other requests.
   if (document.hidden) return;
   const stream = new EventSource(`/watch?${wanted.map((path) => `path=${encodeURIComponent(path)}`).join("&")}`);
   source = stream;
@@ -48,21 +48,21 @@ function connect(): void {
   stream.onmessage = (event: MessageEvent<string>) => {
     heard();
     const { path, ...answer } = JSON.parse(event.data, exact) as Answer & { path: string };
-    // What nobody follows any more would be taken for news when somebody comes back to it.
+    // Drop the responses of unsubscribed paths, so that they do not appear current when the user returns to a page.
     const kept = Object.entries(live.answers).filter(([known]) => wanted.includes(known));
     live.answers = { ...Object.fromEntries(kept), [path]: answer };
   };
   stream.addEventListener("beat", heard);
   stream.onerror = () => {
     live.isConnected = false;
-    // A refusal ends the stream for good; a lost connection is made again by the browser.
+    // The browser reconnects after a lost connection, but not after an error response.
     if (stream.readyState !== EventSource.CLOSED) return;
     again = setTimeout(connect, 2000);
     askWhy(stream.url).catch(() => {});
   };
 }
 
-/** A stream does not say why it was refused. If a login has ended, the node sends who asks for the page to its form. */
+/** Fetches the error, which `EventSource` does not expose. If the session has expired, a reload leads to the login form. */
 async function askWhy(url: string): Promise<void> {
   const response = await fetch(url);
   if (response.ok) await response.body?.cancel();
@@ -70,7 +70,7 @@ async function askWhy(url: string): Promise<void> {
   else live.refused = wordsOf(await response.json()) ?? "";
 }
 
-/** A whole number beyond 2^53 stays the text that it was: rounded, it would be another account or order. */
+/** Keeps integers beyond 2^53 as strings, because rounding would change IDs such as account numbers. */
 function exact(_: string, value: unknown, parsed?: { source?: string }): unknown {
   return typeof value === "number" && !Number.isSafeInteger(value) && /^-?\d+$/.test(parsed?.source ?? "") ? parsed?.source : value;
 }
@@ -78,23 +78,23 @@ function exact(_: string, value: unknown, parsed?: { source?: string }): unknown
 document.addEventListener("visibilitychange", connect);
 setInterval(() => (live.now = Date.now()), 1000);
 
-/** The newest answer to a question: undefined before the first one, and if it was refused. */
+/** Returns the latest response for a path, or undefined if there is none yet or it is an error. */
 export function read<T>(path: string): T | undefined {
   const answer = live.answers[path];
   return answer?.status === 200 ? (answer.body as T) : undefined;
 }
 
-/** What may be missing in the answers that are shown, or old. */
+/** Returns the distinct warnings about incomplete or stale data on the current page. */
 export function gaps(): string[] {
   const all = Object.entries(live.answers).flatMap(([path, { gaps }]) => (gaps && wanted.includes(path) ? [gaps] : []));
   return all.filter((gap, place) => all.indexOf(gap) === place);
 }
 
-/** Why there is no answer, in the node's own words. */
+/** Returns the node's error message for a path, if the request failed. */
 export function refusal(path: string): string | undefined {
   const answer = live.answers[path];
   if (!answer || answer.status === 200) return undefined;
-  return wordsOf(answer.body) || (answer.status === 404 ? "There is nothing of that name." : `the node answers ${answer.status}`);
+  return wordsOf(answer.body) || (answer.status === 404 ? "Not found." : `The request failed with HTTP status ${answer.status}.`);
 }
 
 function wordsOf(body: unknown): string | undefined {
@@ -103,7 +103,7 @@ function wordsOf(body: unknown): string | undefined {
   return typeof why === "string" ? why : undefined;
 }
 
-/** Changes something. What went wrong, in the node's own words. */
+/** Sends a request that changes state. Returns an error message, or undefined on success. */
 export async function change(method: string, path: string, body?: unknown): Promise<string | undefined> {
   try {
     const response = await fetch(path, { method, body: body === undefined ? undefined : JSON.stringify(body) });
@@ -112,9 +112,9 @@ export async function change(method: string, path: string, body?: unknown): Prom
     try {
       return wordsOf(JSON.parse(text)) ?? text;
     } catch {
-      return text || `the node answers ${response.status}`;
+      return text || `The request failed with HTTP status ${response.status}.`;
     }
   } catch {
-    return "the node does not answer: whether it was done is unknown";
+    return "The node did not respond. The change may or may not have been applied.";
   }
 }

@@ -1,21 +1,21 @@
-// What each file in pages/ says of itself. A new system adds one file.
+// The metadata that each file in pages/ exports. To add a page, add a file there.
 
 import type { Component } from "svelte";
 
 export interface Page {
   name: string;
   title: string;
-  /** Its place among the others. */
+  /** Position in the navigation bar. */
   order: number;
-  /** Pressed after g. */
+  /** Keyboard shortcut, pressed after `g`. */
   key: string;
-  /** The path of its sign, 24 by 24. */
+  /** SVG path of the icon, on a 24 by 24 grid. */
   sign: string;
-  /** What is asked wherever somebody is, for the count. */
+  /** Admin API paths that are watched on every page, for the badges in the navigation bar. */
   always?: string[];
-  /** How many things need somebody. */
+  /** Returns the number of items that need attention, which the page's badge shows. */
   needs?: () => number;
-  /** What is asked while the page is open. */
+  /** Returns the admin API paths to watch while the page is open. */
   paths: (id: string, filter: string) => string[];
 }
 

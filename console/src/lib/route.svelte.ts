@@ -1,8 +1,8 @@
-// Where somebody is stands in the address: #/sagas/P-91?filter=order
+// The current route, which is stored in the URL fragment: #/sagas/P-91?filter=order
 
 class Route {
   page = $state("overview");
-  /** What of the page, if one thing. */
+  /** ID of the selected item, or an empty string for the list. */
   id = $state("");
   filter = $state("");
 }
@@ -31,7 +31,7 @@ function parse(): void {
 window.addEventListener("hashchange", parse);
 parse();
 
-/** Typing makes no history. */
+/** Sets the filter without adding an entry to the browser's history. */
 export function setFilter(text: string): void {
   route.filter = text;
   window.history.replaceState(null, "", link(route.page, route.id, text));

@@ -1,10 +1,10 @@
-// Times, numbers and names as people read them.
+// Formatting of times, numbers and names for display.
 
 export function ago(now: number, ms: number): string {
   return `${span(Math.max(0, now - ms))} ago`;
 }
 
-/** Until a time, or that it is now. */
+/** Formats the time remaining until `ms`, such as "in 5 s" or "now". */
 export function until(now: number, ms: number): string {
   return ms <= now + 500 ? "now" : `in ${span(ms - now)}`;
 }
@@ -27,22 +27,22 @@ export function clock(ms: number): string {
   return Math.abs(Date.now() - ms) < 43_200_000 ? hours : `${day} ${hours}`;
 }
 
-/** What is not known yet is not none. */
+/** Formats a number with its noun. A number that has not loaded yet is shown as "…", not as zero. */
 export function count(number: number | undefined, one: string, many = `${one}s`): string {
   return `${number?.toLocaleString("en") ?? "…"} ${number === 1 ? one : many}`;
 }
 
-/** Of a list that may be cut. */
+/** Prefixes a count with "More than" if its list was truncated. */
 export function atLeast(isCut: boolean, counted: string): string {
   return isCut ? `More than ${counted}` : counted;
 }
 
-/** A service as its clients name it: without the registry's instance and group, and SOFARPC's `@DEFAULT`. */
+/** Returns a service's name without the registry's instance ID and group, and without SOFARPC's `@DEFAULT`. */
 export function dataId(name: string): string {
   return (name.split("#@#")[0] ?? name).replace(/@DEFAULT$/, "");
 }
 
-/** A service's name: what tells it apart, and its package. */
+/** Splits a service's name into its simple class name, its version suffix and its package. */
 export function service(name: string): { short: string; rest: string; from: string } {
   const plain = dataId(name);
   const colon = plain.indexOf(":");
@@ -55,19 +55,19 @@ export function text(value: unknown): string {
   return typeof value === "string" ? value : JSON.stringify(value) ?? "";
 }
 
-/** A name as one word of a shell, whatever is in it. */
+/** Quotes any string as a single shell word. */
 export function quoted(name: string): string {
   return `'${name.replaceAll("'", "'\\''")}'`;
 }
 
-/** A command for the node that shows this page. Without `--admin` it would ask whichever has the default address, maybe one of another cluster. */
+/** Adds `--admin` to a command if this node is not at the default address, where the command might reach another cluster. */
 export function forThisNode(line: string): string {
   const asksNode = !/^diwan (server|new|demo)\b/.test(line);
   const admin = location.host.replace(/^localhost:/, "127.0.0.1:");
   return asksNode && location.protocol === "http:" && admin !== "127.0.0.1:8790" ? `${line} --admin ${admin.includes("[") ? quoted(admin) : admin}` : line;
 }
 
-/** A sentence with names in it, whose marks for the direction of writing would turn the rest around: they are shown, not obeyed. */
+/** Replaces bidirectional control characters, so that a name cannot reverse the rest of a sentence. */
 export function straight(sentence: string): string {
   return sentence.replace(/[\u202a-\u202e\u2066-\u2069]/g, "\ufffd");
 }

@@ -2,7 +2,7 @@
   import type { Page } from "../lib/page";
 
   const list = (filter: string) => `/config/v1/items?contains=${encodeURIComponent(filter)}`;
-  // Names have three parts; the first may be empty for the public namespace.
+  // An ID is NAMESPACE/GROUP/DATA_ID. The namespace may be empty, which means the public namespace.
   const one = (id: string) => `/config/v1/items/${id.split("/").map(encodeURIComponent).join("/")}`;
 
   export const page: Page = {
@@ -39,12 +39,12 @@
   <section class="stack list"><Filter by="name" />
     <div class="card scroll">
       {#if items?.length}
-        <table><thead><tr><th>name</th><th class="num">changed</th></tr></thead>
+        <table><thead><tr><th>Name</th><th class="num">Modified</th></tr></thead>
           <tbody>{#each items as it (it.name)}
             <tr class:chosen={it.name === route.id}><td class="id"><a data-row href={link("configuration", it.name, route.filter)}><b>{it.name.split("/").slice(2).join("/")}</b><span class="under">{it.name.split("/").slice(0, 2).join(", ")}</span></a></td>
-              <td class="num">{#if Object.keys(it.grays).length}<Say kind="run">for some</Say>{:else if it.live}{clock(it.live.at_ms)}{/if}</td></tr>
+              <td class="num">{#if Object.keys(it.grays).length}<Say kind="run">gray release</Say>{:else if it.live}{clock(it.live.at_ms)}{/if}</td></tr>
           {/each}</tbody></table>
-      {:else}<Missing path={list(route.filter)} empty={items ? "No configuration yet, or none with that name. The first one:" : ""} command="diwan config put shop.toml ./shop.toml" />{/if}
+      {:else}<Missing path={list(route.filter)} empty={items ? "No configurations found. To publish one, run:" : ""} command="diwan config put shop.toml ./shop.toml" />{/if}
     </div></section>
   {#if item}
     <section class="card">
@@ -52,21 +52,21 @@
         {#if item.live?.about.description}<p class="soft">{item.live.about.description}</p>{/if}
         {#each grays as [gray, { release }] (gray)}
           {@const which = gray === "rollout" ? "" : ` --gray ${quoted(gray)}`}
-          <p>Release {release.number} (<span>{gray}</span>) counts for some clients only.</p><Text text={release.content ?? ""} />
-          <div class="acts"><Ask label="For everybody" means="This becomes everybody's value within a second." command={`diwan config rollout ${quoted(item.name)} --all${which}`} run={operate("promote", gray)} />
-            <Ask label="Take it back" means="The clients that have this value get everybody's again." command={`diwan config halt ${quoted(item.name)}${which}`} run={operate("halt", gray)} /></div>
+          <p>Gray release {release.number} (<span>{gray}</span>) applies only to selected clients.</p><Text text={release.content ?? ""} />
+          <div class="acts"><Ask label="Publish to all" means="All clients receive this gray release within a second." command={`diwan config rollout ${quoted(item.name)} --all${which}`} run={operate("promote", gray)} />
+            <Ask label="Stop gray release" means="The clients in this gray release return to the current release." command={`diwan config halt ${quoted(item.name)}${which}`} run={operate("halt", gray)} /></div>
         {/each}
         {#if item.live}<p class="soft small">Release {item.live.number}, {clock(item.live.at_ms)}, {item.live.bytes} bytes</p><Text text={item.live.content ?? ""} />{/if}
         {#if item.earlier?.length}
           <details><summary>{count(item.earlier.length, "earlier release")}</summary>{#each item.earlier as old (old.number)}<p class="soft small">Release {old.number}, {clock(old.at_ms)}</p><Text text={old.content ?? ""} />{/each}</details>
-          <div class="acts"><Ask label="Roll back" means={`Everybody gets the release before this one${grays.length ? ", but for the clients that have a release for some: they keep it" : ""}.`} command={`diwan config rollback ${quoted(item.name)}`} run={operate("rollback")} /></div>
+          <div class="acts"><Ask label="Roll back" means={`The previous release is published again.${grays.length ? " Clients in a gray release keep their gray release." : ""}`} command={`diwan config rollback ${quoted(item.name)}`} run={operate("rollback")} /></div>
         {/if}
       </div>
-      <div class="head"><h2>Who has it</h2></div>
-      {#each watchers?.silent ?? [] as { node } (node)}<p class="pad soft">{node} does not answer: its clients are missing here.</p>{/each}
-      {#if watchers?.watchers.length === 0}<p class="pad soft">No client watches it.</p>{/if}
+      <div class="head"><h2>Listeners</h2></div>
+      {#each watchers?.silent ?? [] as { node } (node)}<p class="pad soft">{node} did not respond, so its clients are not listed.</p>{/each}
+      {#if watchers?.watchers.length === 0}<p class="pad soft">No listeners.</p>{/if}
       <table><tbody>{#each watchers?.watchers ?? [] as one, place (place)}<tr><td class="id">{one.ip}</td><td>{one.application}</td>
-        <td class="num">{#if one.is_current}<Say kind="good">release {one.release}</Say>{:else}<Say kind="wait">{one.release ? `release ${one.release}` : "not yet"}</Say>{/if}</td></tr>{/each}</tbody></table>
+        <td class="num">{#if one.is_current}<Say kind="good">release {one.release}</Say>{:else}<Say kind="wait">{one.release ? `release ${one.release}` : "pending"}</Say>{/if}</td></tr>{/each}</tbody></table>
     </section>
   {:else if route.id}<section class="card"><Missing path={one(route.id)} /></section>{/if}
 </div>

@@ -34,7 +34,7 @@
   const kinds = { SUCCEEDED: "good", FAILED: "bad", UNKNOWN: "bad", KILLED: "off", SKIPPED: "off", RUNNING: "run", DECIDED: "wait" } as const;
   const kind = (state: string) => kinds[state as keyof typeof kinds] ?? "off";
   const operate = (what: string) => () => change("POST", `/job/v1/jobs/${encodeURIComponent(route.id)}/${what}`, {});
-  const when = (of: Job) => (typeof of.schedule.every_ms === "number" ? `every ${span(of.schedule.every_ms)}` : Object.values(of.schedule).join(" ") || "when asked");
+  const when = (of: Job) => (typeof of.schedule.every_ms === "number" ? `every ${span(of.schedule.every_ms)}` : Object.values(of.schedule).join(" ") || "manual");
 </script>
 
 <h1>{count(jobs?.length, "job")}</h1>
@@ -42,29 +42,29 @@
   <section class="stack list"><Filter by="name, application or handler" />
     <div class="card scroll">
       {#if shown?.length}
-        <table><thead><tr><th>job</th><th class="explains">schedule</th><th class="num">next</th></tr></thead>
+        <table><thead><tr><th>Job</th><th class="explains">Schedule</th><th class="num">Next run</th></tr></thead>
           <tbody>{#each shown as one (one.name)}
             <tr class:chosen={one.name === route.id}><td><a data-row href={link("jobs", one.name, route.filter)}><b>{one.name}</b><span class="under"><span>{one.handler}</span>, <span>{one.app}</span></span></a></td>
               <td class="id explains">{when(one)}</td>
               <td class="num">{#if one.paused}<Say kind="off">paused</Say>{:else if one.next[0]}{until(live.now, one.next[0])}{:else}–{/if}</td></tr>
           {/each}</tbody></table>
-      {:else}<Missing path={JOBS} empty={jobs ? "No job yet, or none like that. The first one:" : ""} command="diwan job put interest.json" />{/if}
+      {:else}<Missing path={JOBS} empty={jobs ? "No jobs found. To create one, run:" : ""} command="diwan job put interest.json" />{/if}
     </div></section>
   {#if job}
     <section class="card">
       <div class="pad"><h2>{job.name}</h2>
-        <dl><dt>next</dt><dd>{job.paused ? "paused" : job.next.slice(0, 3).map(clock).join(", ") || "never"}</dd><dt>runs</dt><dd>{job.runs}, {job.open} without a result, {job.missed} missed</dd>
-          <dt>executors</dt><dd class="id">{its.map((one) => one.address).join(" ") || "none is registered"}</dd></dl>
+        <dl><dt>Next runs</dt><dd>{job.paused ? "paused" : job.next.slice(0, 3).map(clock).join(", ") || "never"}</dd><dt>Runs</dt><dd>{job.runs}, {job.open} unfinished, {job.missed} missed</dd>
+          <dt>Executors</dt><dd class="id">{its.map((one) => one.address).join(" ") || "none registered"}</dd></dl>
         <div class="acts">
-          <Ask isSafe label="Run now" means={`${job.handler} runs once, now, beside its schedule.`} command={`diwan job trigger ${quoted(job.name)}`} run={operate("trigger")} />
-          {#if job.paused}<Ask label="Resume" means="Due times count again from now on. Those of the pause are not made up for." command={`diwan job resume ${quoted(job.name)}`} run={operate("resume")} />
-          {:else}<Ask label="Pause" means="It is due no more until it is resumed. What runs goes on." command={`diwan job pause ${quoted(job.name)}`} run={operate("pause")} />{/if}
-          {#if job.open}<Ask label="Kill its runs" means="All runs without a result end as killed, and their executors are told to stop them." command={`diwan job kill ${quoted(job.name)}`} run={operate("kill")} />{/if}
+          <Ask isSafe label="Run now" means={`The handler ${job.handler} runs once now. The schedule does not change.`} command={`diwan job trigger ${quoted(job.name)}`} run={operate("trigger")} />
+          {#if job.paused}<Ask label="Resume" means="The job is scheduled again from now on. Runs that were due during the pause are skipped." command={`diwan job resume ${quoted(job.name)}`} run={operate("resume")} />
+          {:else}<Ask label="Pause" means="No new runs are scheduled until you resume the job. Runs in progress continue." command={`diwan job pause ${quoted(job.name)}`} run={operate("pause")} />{/if}
+          {#if job.open}<Ask label="Kill runs" means="All unfinished runs are marked as killed, and their executors are asked to stop them." command={`diwan job kill ${quoted(job.name)}`} run={operate("kill")} />{/if}
         </div></div>
       <div class="head"><h2>Runs</h2></div>
       {#if lately.length}
-        <table><tbody>{#each lately as run (run.id)}<tr><td>{clock(run.due)}{#if run.message}<span class="under">{run.message}</span>{/if}</td><td class="id explains">{run.executor ?? ""}</td><td class="num"><Say kind={kind(run.state)}>{run.state === "DECIDED" ? "not sent yet" : run.state.toLowerCase()}</Say></td></tr>{/each}</tbody></table>
-      {:else}<Missing path={runs(route.id)} empty="None is at hand." />{/if}
+        <table><tbody>{#each lately as run (run.id)}<tr><td>{clock(run.due)}{#if run.message}<span class="under">{run.message}</span>{/if}</td><td class="id explains">{run.executor ?? ""}</td><td class="num"><Say kind={kind(run.state)}>{run.state === "DECIDED" ? "pending" : run.state.toLowerCase()}</Say></td></tr>{/each}</tbody></table>
+      {:else}<Missing path={runs(route.id)} empty="No recent runs." />{/if}
     </section>
-  {:else if route.id}<section class="card"><Missing path={JOBS} empty={jobs ? `There is no job ${route.id}.` : ""} /></section>{/if}
+  {:else if route.id}<section class="card"><Missing path={JOBS} empty={jobs ? `Job ${route.id} does not exist.` : ""} /></section>{/if}
 </div>

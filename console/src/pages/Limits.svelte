@@ -32,20 +32,20 @@
   );
 </script>
 
-<div><h1>{count(status && limits.length, "shared limit")}</h1>
-  {#if status}<p class="soft">{status.granted} granted, {status.blocked} refused, {status.undecided} left to the clients' own rules since this node's start.</p>{/if}</div>
+<div><h1>{count(status && limits.length, "cluster flow rule")}</h1>
+  {#if status}<p class="soft">Token requests since this node started: {status.granted} passed, {status.blocked} blocked, {status.undecided} fell back to the clients' local rules.</p>{/if}</div>
 <Filter by="application or resource" />
 <section class="card scroll">
   {#if limits.length}
-    <table><thead><tr><th>resource</th><th class="num explains">clients</th><th class="num">a second</th><th class="num">granted</th><th class="num">refused</th></tr></thead>
-      <tbody>{#each limits as one, place (place)}<tr><td class="id"><b>{one.resourceName}</b><span class="under">{one.application}</span></td><td class="num explains">{one.clients}</td><td class="num">{one.limit ?? "–"}{one.perClient ? " each" : ""}</td><td class="num">{one.passQps}</td><td class="num">{one.blockQps}</td></tr>{/each}</tbody></table>
-  {:else}<Missing path={STATUS} empty={status ? "No limit is shared yet, or none like that. The first ones:" : ""} command="diwan quota apply rules.json --namespace shop" />{/if}
+    <table><thead><tr><th>Resource</th><th class="num explains">Clients</th><th class="num">Limit (QPS)</th><th class="num">Passed QPS</th><th class="num">Blocked QPS</th></tr></thead>
+      <tbody>{#each limits as one, place (place)}<tr><td class="id"><b>{one.resourceName}</b><span class="under">{one.application}</span></td><td class="num explains">{one.clients}</td><td class="num">{one.limit ?? "–"}{one.perClient ? " per client" : ""}</td><td class="num">{one.passQps}</td><td class="num">{one.blockQps}</td></tr>{/each}</tbody></table>
+  {:else}<Missing path={STATUS} empty={status ? "No cluster flow rules found. To add some, run:" : ""} command="diwan quota put rules.json --namespace shop" />{/if}
 </section>
 {#each namespaces as [name, one] (name)}
   <section class="card pad"><h2>Rules of <span>{name}</span></h2>
     <details><summary>{count(Object.values(one.rules).flat().length, "rule")}, revision {one.revision}, {clock(one.changed_ms)}</summary><Text text={JSON.stringify(one.rules, null, 1)} /></details>
     {#if one.earlier.length}
-      <div class="acts"><Ask label="Roll back" means="The rules before these count again for all clients of this application." command={`diwan quota rollback ${quoted(name)}`}
+      <div class="acts"><Ask label="Roll back" means="The previous revision of the rules is restored for all clients in this namespace." command={`diwan quota rollback ${quoted(name)}`}
         run={() => change("POST", `${RULES}/${encodeURIComponent(name)}/rollback`, {})} /></div>
     {/if}</section>
 {/each}

@@ -34,32 +34,32 @@
   const operate = (what: string) => () => change("POST", `${group(route.id)}/dead/${what}`);
 </script>
 
-<h1>{count(topics?.length, "topic")}, {count(groups?.length, "group")} of consumers</h1>
+<h1>{count(topics?.length, "topic")}, {count(groups?.length, "consumer group")}</h1>
 <div class="list"><Filter by="name" /></div>
 <div class="two">
   <div class="stack list">
-    <section class="card scroll"><div class="head"><h2>Who consumes</h2></div>
+    <section class="card scroll"><div class="head"><h2>Consumer groups</h2></div>
       {#if groups?.length}
-        <table><thead><tr><th>group</th><th class="num">consumers</th><th class="num">wait</th></tr></thead>
-          <tbody>{#each groups as one (one.name)}<tr class:chosen={one.name === route.id}><td class="id"><a data-row href={link("queues", one.name, route.filter)}><b>{one.name}</b>{#if one.dead}<span class="under">{count(one.dead, "message")} given up</span>{/if}</a></td><td class="num">{one.members}</td>
+        <table><thead><tr><th>Group</th><th class="num">Consumers</th><th class="num">Lag</th></tr></thead>
+          <tbody>{#each groups as one (one.name)}<tr class:chosen={one.name === route.id}><td class="id"><a data-row href={link("queues", one.name, route.filter)}><b>{one.name}</b>{#if one.dead}<span class="under">{count(one.dead, "dead letter")}</span>{/if}</a></td><td class="num">{one.members}</td>
             <td class="num">{#if one.lag && !one.members}<Say kind="wait">{one.lag}</Say>{:else}{one.lag}{/if}</td></tr>{/each}</tbody></table>
-      {:else}<Missing path={GROUPS} empty={groups ? "Nobody has consumed anything yet." : ""} />{/if}</section>
+      {:else}<Missing path={GROUPS} empty={groups ? "No consumer groups found." : ""} />{/if}</section>
     <section class="card scroll"><div class="head"><h2>Topics</h2></div>
       {#if topics?.length}
-        <table><thead><tr><th>topic</th><th class="explains">type</th><th class="num">queues</th><th class="num">messages</th></tr></thead>
+        <table><thead><tr><th>Topic</th><th class="explains">Type</th><th class="num">Queues</th><th class="num">Messages</th></tr></thead>
           <tbody>{#each topics as one (one.name)}<tr><td class="id"><b>{one.name}</b></td><td class="explains">{one.type || "any"}</td><td class="num">{one.queues}</td><td class="num">{one.messages}</td></tr>{/each}</tbody></table>
-      {:else}<Missing path={TOPICS} empty={topics ? "No topic yet, or none like that. The first one:" : ""} command="diwan mq topic create orders" />{/if}</section>
+      {:else}<Missing path={TOPICS} empty={topics ? "No topics found. To create one, run:" : ""} command="diwan mq topic put orders" />{/if}</section>
   </div>
   {#if view}
     <section class="card">
-      <div class="pad"><h2 class="id">{route.id}</h2><p class="soft">{view.members.length ? view.members.join(", ") : "No consumer is there: start one, and it goes on where the last one was."}</p></div>
+      <div class="pad"><h2 class="id">{route.id}</h2><p class="soft">{view.members.length ? view.members.join(", ") : "No consumer is online. A new consumer resumes from the group's committed offset."}</p></div>
       {#if dead?.count}
-        <div class="pad"><h2>{count(dead.count, "message")} given up</h2>
+        <div class="pad"><h2>{count(dead.count, "dead letter")}</h2>
           {#each dead.messages.slice(0, 5) as letter, place (place)}<Text text={letter.body} />{/each}
-          <div class="acts"><Ask isSafe label="Deliver again" means={`${count(dead.count, "message goes", "messages go")} to this group once more.`} command={`diwan mq dlq resend ${quoted(route.id)}`} run={operate("resend")} />
-            <Ask label="Drop" means={`${count(dead.count, "message is", "messages are")} gone for good.`} command={`diwan mq dlq drop ${quoted(route.id)}`} run={operate("drop")} /></div></div>
+          <div class="acts"><Ask isSafe label="Resend" means={`${count(dead.count, "dead letter")} will be delivered to this group again.`} command={`diwan mq dlq resend ${quoted(route.id)}`} run={operate("resend")} />
+            <Ask label="Delete" means={`${count(dead.count, "dead letter")} will be deleted permanently.`} command={`diwan mq dlq delete ${quoted(route.id)}`} run={operate("drop")} /></div></div>
       {/if}
-      <table><thead><tr><th>queue</th><th class="explains">consumer</th><th class="num">at</th><th class="num">wait</th></tr></thead>
+      <table><thead><tr><th>Queue</th><th class="explains">Consumer</th><th class="num">Offset</th><th class="num">Lag</th></tr></thead>
         <tbody>{#each view.queues as one, place (place)}<tr><td class="id">{one.topic} {one.queue}<span class="under">{one.broker}</span></td><td class="id soft explains">{one.owner ?? ""}</td><td class="num">{one.offset} of {one.next}</td><td class="num">{one.lag}</td></tr>{/each}</tbody></table>
     </section>
   {:else if route.id}<section class="card"><Missing path={group(route.id)} /></section>{/if}

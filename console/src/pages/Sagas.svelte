@@ -3,7 +3,7 @@
   import type { Page } from "../lib/page";
 
   const one = (id: string) => `/saga/v1/sagas/${encodeURIComponent(id)}`;
-  // One that has ended stays among the living for a while, before it is in the archive.
+  // A finished saga stays in the unfiltered list for a while before it moves to the archive.
   const LISTS = ["stuck=true&", "running=true&", "", "ended=true&"];
   const list = (which: string, filter: string) => `/saga/v1/sagas?${which}contains=${encodeURIComponent(filter)}`;
 
@@ -36,12 +36,12 @@
 {#if route.id}
   {#if view}<OneSaga saga={view} drawing={read<SagaDrawing>(`${one(route.id)}/drawing`)} />{:else}<Missing path={one(route.id)} />{/if}
 {:else}
-  <h1>{#if stuckSagas().length}{atLeast(hasMore(STUCK_SAGAS), count(stuckSagas().length, "saga needs", "sagas need"))} somebody{:else}{atLeast(!!parts[1]?.more, count(parts[1]?.sagas.length, "saga"))} under way{/if}</h1>
-  <Filter by="id, machine or business key" />
+  <h1>{#if stuckSagas().length}{atLeast(hasMore(STUCK_SAGAS), count(stuckSagas().length, "saga needs", "sagas need"))} attention{:else}{atLeast(!!parts[1]?.more, count(parts[1]?.sagas.length, "saga"))} running{/if}</h1>
+  <Filter by="ID, definition or business key" />
   <div class="card scroll">
     {#if shown.length}
       <table>
-        <thead><tr><th>saga</th><th class="explains">machine</th><th class="explains">begun</th><th class="num">state</th></tr></thead>
+        <thead><tr><th>Saga</th><th class="explains">Definition</th><th class="explains">Started</th><th class="num">Status</th></tr></thead>
         <tbody>
           {#each shown as saga (saga.id)}
             <tr><td class="id"><a data-row href={link("sagas", saga.id)}><b>{saga.id}</b></a>{#if saga.business_key}<span class="under">{saga.business_key}</span>{/if}{#if (saga.stuck || saga.retry) && saga.trouble}<span class="under">{saga.trouble}</span>{/if}</td>
@@ -49,7 +49,7 @@
           {/each}
         </tbody>
       </table>
-    {:else}<Missing path={STUCK_SAGAS} empty={parts.includes(undefined) ? "" : route.filter ? "No saga has that in its id, machine or business key." : "No saga has been started yet. Try one:"} command={route.filter ? "" : "diwan demo"} />{/if}
-    {#if parts.some((part) => part?.more)}<p class="pad soft">There are more: the filter finds them.</p>{/if}
+    {:else}<Missing path={STUCK_SAGAS} empty={parts.includes(undefined) ? "" : route.filter ? "No sagas match the filter." : "No sagas yet. To run some, start the demo:"} command={route.filter ? "" : "diwan demo"} />{/if}
+    {#if parts.some((part) => part?.more)}<p class="pad soft">The list is truncated. Use the filter to find other sagas.</p>{/if}
   </div>
 {/if}

@@ -3,7 +3,7 @@
   import type { Page } from "../lib/page";
 
   const about = (what: string, service: string) => `/registry/v1/${what}?service=${encodeURIComponent(service)}`;
-  // The node sends a thousand: the others are found by asking it.
+  // The node returns at most 1,000 services. If the list is truncated, the node must apply the filter.
   const list = (filter: string) => (filter && hasMore(SERVICES) ? `${SERVICES}&contains=${encodeURIComponent(filter)}` : SERVICES);
   const WHAT = ["instances", "subscribers", "push-history"];
 
@@ -48,7 +48,7 @@
     <div class="card scroll">
       {#if shown.length}
         <table>
-          <thead><tr><th>service</th><th class="num">instances</th><th class="num">wanted by</th></tr></thead>
+          <thead><tr><th>Service</th><th class="num">Instances</th><th class="num">Subscribers</th></tr></thead>
           <tbody>
             {#each shown as one (one.service)}
               {@const its = service(one.service)}
@@ -60,28 +60,28 @@
             {/each}
           </tbody>
         </table>
-      {:else}<Missing path={SERVICES} empty={!read(list(route.filter)) ? "" : route.filter ? "No service has that in its name." : "Nobody offers a service yet. The first one:"} command={route.filter ? "" : "diwan new shop"} />{/if}
+      {:else}<Missing path={SERVICES} empty={!read(list(route.filter)) ? "" : route.filter ? "No services match the filter." : "No services are registered. To create a service project, run:"} command={route.filter ? "" : "diwan new shop"} />{/if}
     </div>
   </section>
   {#if route.id}
     <section class="card">
       <div class="pad"><h2 class="id">{name.short}{name.rest}<span class="under">{name.from}</span></h2>
-        <Command line={`diwan registry instances ${quoted(route.id)}`} /></div>
-      <div class="head"><h2>Who offers it</h2></div>
+        <Command line={`diwan registry get ${quoted(route.id)}`} /></div>
+      <div class="head"><h2>Instances</h2></div>
       {#if instances?.length}
-        <table><tbody>{#each instances as one, place (place)}<tr><td class="id">{one.data[0]?.split("?")[0] ?? one.address}{#if admin(one)}<span class="under">health at http://{admin(one)}/actuator/health</span>{/if}</td><td class="num soft small">{#if ["grace", "held"].includes(one.state)}<Say kind="wait">not connected</Say>{:else if one.timestamp}since {clock(one.timestamp)}{/if}</td></tr>{/each}</tbody></table>
-      {:else}<Missing path={about("instances", route.id)} empty={instances ? "Nobody." : ""} />{/if}
-      <div class="head"><h2>Who wants it</h2></div>
-      {#each subscribers.silent as node (node)}<p class="pad soft">{node} does not answer: its clients are missing here.</p>{/each}
-      {#if !subscribers.said.length}<Missing path={about("subscribers", route.id)} empty={read(about("subscribers", route.id)) ? "Nobody." : ""} />{/if}
+        <table><tbody>{#each instances as one, place (place)}<tr><td class="id">{one.data[0]?.split("?")[0] ?? one.address}{#if admin(one)}<span class="under">Health check: http://{admin(one)}/actuator/health</span>{/if}</td><td class="num soft small">{#if ["grace", "held"].includes(one.state)}<Say kind="wait">disconnected</Say>{:else if one.timestamp}since {clock(one.timestamp)}{/if}</td></tr>{/each}</tbody></table>
+      {:else}<Missing path={about("instances", route.id)} empty={instances ? "No instances." : ""} />{/if}
+      <div class="head"><h2>Subscribers</h2></div>
+      {#each subscribers.silent as node (node)}<p class="pad soft">{node} did not respond, so its clients are not listed.</p>{/each}
+      {#if !subscribers.said.length}<Missing path={about("subscribers", route.id)} empty={read(about("subscribers", route.id)) ? "No subscribers." : ""} />{/if}
       <table><tbody>
         {#each subscribers.said as one, place (place)}
-          <tr><td class="id">{one.address}</td><td class="id soft explains">{one.node}</td><td class="num">{#if one.state === "acknowledged"}<Say kind="good">has the last list</Say>{:else}<Say kind="wait">{one.state === "sent" ? "has not confirmed it" : "waits for the last list"}</Say>{/if}</td></tr>
+          <tr><td class="id">{one.address}</td><td class="id soft explains">{one.node}</td><td class="num">{#if one.state === "acknowledged"}<Say kind="good">up to date</Say>{:else}<Say kind="wait">{one.state === "sent" ? "not acknowledged" : "push pending"}</Say>{/if}</td></tr>
         {/each}
       </tbody></table>
       {#if pushes.length}
-        <div class="head"><h2>Lately pushed</h2></div>
-        <table><thead><tr><th>at</th><th class="explains">by</th><th class="num">have it</th><th class="num">after</th></tr></thead>
+        <div class="head"><h2>Recent pushes</h2></div>
+        <table><thead><tr><th>Time</th><th class="explains">Node</th><th class="num">Acknowledged</th><th class="num">Latency</th></tr></thead>
           <tbody>{#each pushes as one, place (place)}<tr><td>{clock(one.unix_ms)}</td><td class="id soft explains">{one.node}</td><td class="num">{one.acknowledged} of {one.receivers}</td>
             <td class="num">{one.acknowledged_ms === null ? "–" : `${one.acknowledged_ms} ms`}</td></tr>{/each}</tbody></table>
       {/if}

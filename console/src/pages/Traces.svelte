@@ -32,28 +32,28 @@
 {#if route.id}
   {#if trace}
     <div><p class="soft small">Trace <span class="id">{trace.trace}</span>, {clock(Number(trace.start_ns) / 1e6)}</p><h1><span>{trace.service}</span> <span>{trace.operation}</span></h1>
-      <p>{#if trace.errors}<Say kind="bad">{count(trace.errors, "error")}</Say>{:else}<Say kind="good">no error</Say>{/if} <span class="soft">{span(trace.duration_ns / 1e6)}, {count(trace.spans.length, "span")}</span></p></div>
+      <p>{#if trace.errors}<Say kind="bad">{count(trace.errors, "error")}</Say>{:else}<Say kind="good">no errors</Say>{/if} <span class="soft">{span(trace.duration_ns / 1e6)}, {count(trace.spans.length, "span")}</span></p></div>
     <section class="card">
       {#each spans as it, place (place)}
         <details><summary>
           <span class="name brief" class:error={it.error}>{"· ".repeat(Math.min(it.depth, 12))}<b>{it.name}</b> <span class="soft small">{it.service}</span></span>
           <svg viewBox="0 0 100 8" preserveAspectRatio="none" aria-hidden="true"><rect class:error={it.error} x={percent(Number(it.start_ns) - Number(trace.start_ns))} width={Math.max(0.4, percent(it.duration_ns))} height="8" /></svg>
           <span class="num small">{span(it.duration_ns / 1e6)}</span></summary>
-          <dl class="small">{#if it.message}<dt>said</dt><dd>{it.message}</dd>{/if}{#each Object.entries(it.attributes) as [key, value] (key)}<dt class="id">{key}</dt><dd class="id">{text(value)}</dd>{/each}</dl>
+          <dl class="small">{#if it.message}<dt>Error</dt><dd>{it.message}</dd>{/if}{#each Object.entries(it.attributes) as [key, value] (key)}<dt class="id">{key}</dt><dd class="id">{text(value)}</dd>{/each}</dl>
         </details>
       {/each}
-      {#if trace.spans.length > spans.length}<p class="pad soft">{trace.spans.length - spans.length} more: <code>diwan trace show {trace.trace}</code></p>{/if}
+      {#if trace.spans.length > spans.length}<p class="pad soft">{trace.spans.length - spans.length} more spans. To see them, run <code>diwan trace get {trace.trace}</code></p>{/if}
     </section>
   {:else}<Missing path={one(route.id)} />{/if}
 {:else}
-  <h1>{count(traces?.length, "trace")}{#if traces?.length === 100} and more{/if}</h1>
+  <h1>{count(traces?.length, "trace")}{#if traces?.length === 100} (limit reached){/if}</h1>
   <Filter by="service, or “errors”" />
   <section class="card scroll">
     {#if traces?.length}
-      <table><thead><tr><th>what</th><th class="explains">services</th><th class="explains">at</th><th class="num">took</th></tr></thead>
+      <table><thead><tr><th>Operation</th><th class="explains">Services</th><th class="explains">Started</th><th class="num">Duration</th></tr></thead>
         <tbody>{#each traces as it (it.trace)}<tr><td><a data-row href={link("traces", it.trace)}><b>{it.operation}</b><span class="under">{it.service}</span></a></td><td class="explains">{it.services.join(", ")}</td>
           <td class="explains">{clock(Number(it.start_ns) / 1e6)}</td><td class="num">{#if it.errors}<Say kind="bad">{span(it.duration_ns / 1e6)}</Say>{:else}{span(it.duration_ns / 1e6)}{/if}</td></tr>{/each}</tbody></table>
-    {:else}<Missing path={list(route.filter)} empty={traces ? "No trace is kept, or none of that service. Programs send them to the ports that `diwan server` names for OpenTelemetry and Zipkin." : ""} />{/if}
+    {:else}<Missing path={list(route.filter)} empty={traces ? "No traces found. Send spans to the OpenTelemetry or Zipkin port that `diwan server` prints at startup." : ""} />{/if}
   </section>
 {/if}
 

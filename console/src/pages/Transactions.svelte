@@ -35,19 +35,19 @@
   const view = $derived(route.id ? read<Transaction & { branches: Branch[] }>(one(route.id)) : undefined);
   const held = $derived(read<LockList>(route.id ? ALL_LOCKS : locks(route.filter)));
   const its = $derived(held?.locks.filter((lock) => lock.xid === view?.xid) ?? []);
-  // Seata's codes of branches, in words.
+  // Colours and labels for Seata's branch statuses. The first match applies.
   const STATES: [RegExp, "good" | "wait" | "bad" | "run" | "off", string][] = [
-    [/Committed|RDONLY/, "good", "done"],
-    [/Rollbacked/, "off", "undone"],
-    [/Unretryable/, "bad", "cannot"],
-    [/Retryable/, "wait", "failed so far"],
+    [/Committed|RDONLY/, "good", "committed"],
+    [/Rollbacked/, "off", "rolled back"],
+    [/Unretryable/, "bad", "unretryable"],
+    [/Retryable/, "wait", "retrying"],
     [/PhaseOne_(Failed|Timeout)/, "bad", "failed"],
   ];
   function stateOf(branch: Branch) {
     const [, kind, words] = STATES.find(([code]) => code.test(branch.status)) ?? [];
     if (kind) return { kind, words };
-    if (view?.ended_ms) return { kind: "off", words: "not told" } as const;
-    return view?.status === "Begin" ? ({ kind: "run", words: "under way" } as const) : ({ kind: "wait", words: "not heard yet" } as const);
+    if (view?.ended_ms) return { kind: "off", words: "not notified" } as const;
+    return view?.status === "Begin" ? ({ kind: "run", words: "active" } as const) : ({ kind: "wait", words: "pending" } as const);
   }
   const awaited = $derived([...new Set(view?.branches.filter((branch) => stateOf(branch).kind === "wait").map((branch) => branch.resource))]);
   const operate = (what: string) => () => change("POST", `${one(route.id)}/${what}`);
@@ -57,46 +57,46 @@
 {#if route.id}
   {#if view}
     <div>
-      <p class="soft small">Transaction <span class="id">{view.xid}</span> of {view.application}</p>
+      <p class="soft small">Transaction <span class="id">{view.xid}</span>, application {view.application}</p>
       <h1>{view.name || view.xid}</h1>
-      <p><TransactionState transaction={view} /> <span class="soft">{view.status}, begun {ago(live.now, view.begun_ms)}{#if view.tries}, told {count(view.tries, "time")}{/if}.</span></p>
-      {#if awaited.length}<p>It waits for <b>{awaited.join(", ")}</b>.</p>
-      {:else if view.status === "Begin"}<p>It waits for <b>{view.application}</b> to decide, and is rolled back {until(live.now, view.begun_ms + view.timeout_ms)} otherwise.</p>{/if}
+      <p><TransactionState transaction={view} /> <span class="soft">{view.status}, started {ago(live.now, view.begun_ms)}{#if view.tries}, {count(view.tries, "attempt")}{/if}.</span></p>
+      {#if awaited.length}<p>Waiting for <b>{awaited.join(", ")}</b>.</p>
+      {:else if view.status === "Begin"}<p>Waiting for <b>{view.application}</b> to commit or roll back. Otherwise the transaction times out and is rolled back {until(live.now, view.begun_ms + view.timeout_ms)}.</p>{/if}
       {#if view.trouble}<p class="soft">{view.trouble}</p>{/if}
     </div>
     {#if view.stuck}
       <div class="acts">
-        <Ask isSafe label="Try now" means="Whoever has not heard the decision is told once more. The decision stays as it is." command={command("retry")} run={operate("retry")} />
-        <Ask label="Settled by hand" means="Nobody is told any more, and all rows are free. A side that has not heard the decision keeps what it did: look at it first." command={command("forget")} run={operate("forget")} />
+        <Ask isSafe label="Retry now" means="The commit or rollback is sent again to the unfinished branches. The decision does not change." command={command("retry")} run={operate("retry")} />
+        <Ask label="Mark as resolved" means="Retries stop and all row locks are released. Unfinished branches are neither committed nor rolled back, so repair their data first." command={command("forget")} run={operate("forget")} />
       </div>
     {/if}
     <div class="two">
-      <section class="card scroll"><div class="head"><h2>Who takes part</h2></div>
-        <table><thead><tr><th>resource</th><th class="explains">client</th><th class="num">state</th></tr></thead>
+      <section class="card scroll"><div class="head"><h2>Branches</h2></div>
+        <table><thead><tr><th>Resource</th><th class="explains">Client</th><th class="num">Status</th></tr></thead>
           <tbody>{#each view.branches as branch (branch.id_text)}{@const { kind, words } = stateOf(branch)}<tr><td class="id">{branch.resource}<span class="under">{branch.type}, {branch.status}</span></td><td class="id soft explains">{branch.client}</td><td class="num"><Say {kind}>{words}</Say></td></tr>{/each}</tbody></table></section>
-      <section class="card scroll"><div class="head"><h2>Rows that it holds</h2></div>
+      <section class="card scroll"><div class="head"><h2>Row locks</h2></div>
         {#if its.length}<table><tbody>{#each its as lock, place (place)}<tr><td class="id">{lock.row}</td><td class="id soft">{lock.resource}</td></tr>{/each}</tbody></table>
         {:else if held && !held.more}<p class="pad soft">None.</p>{/if}
-        {#if held?.more}<p class="pad soft">Only {held.locks.length} of {held.locked} locked rows were looked at. Its branches have asked for <code>{view.branches.map((branch) => branch.lock_key).join(" ")}</code></p>{/if}</section>
+        {#if held?.more}<p class="pad soft">Only {held.locks.length} of {held.locked} row locks were searched. The branches of this transaction requested <code>{view.branches.map((branch) => branch.lock_key).join(" ")}</code></p>{/if}</section>
     </div>
   {:else}<Missing path={one(route.id)} />{/if}
 {:else}
-  <h1>{#if stuckTransactions().length}{atLeast(hasMore(STUCK_TRANSACTIONS), count(stuckTransactions().length, "transaction needs", "transactions need"))} somebody{:else}{count(parts[1]?.open, "transaction")} under way{/if}</h1>
-  <Filter by="name, xid or row" />
+  <h1>{#if stuckTransactions().length}{atLeast(hasMore(STUCK_TRANSACTIONS), count(stuckTransactions().length, "transaction needs", "transactions need"))} attention{:else}{count(parts[1]?.open, "transaction")} in progress{/if}</h1>
+  <Filter by="name, XID or row" />
   <div class="card scroll">
     {#if shown.length}
       <table>
-        <thead><tr><th>transaction</th><th class="explains">application</th><th class="explains">begun</th><th class="num">state</th></tr></thead>
+        <thead><tr><th>Transaction</th><th class="explains">Application</th><th class="explains">Started</th><th class="num">Status</th></tr></thead>
         <tbody>{#each shown as transaction (transaction.xid)}
           <tr><td><a data-row href={link("transactions", transaction.xid)}><b>{transaction.name || transaction.xid}</b><span class="under id">{transaction.xid}</span></a></td>
             <td class="explains">{transaction.application}</td><td class="explains">{clock(transaction.begun_ms)}</td><td class="num"><TransactionState {transaction} /></td></tr>
         {/each}</tbody>
       </table>
-    {:else}<Missing path={list("", route.filter)} empty={parts.includes(undefined) ? "" : route.filter ? "No transaction has that in its name." : "No transaction yet. Try some:"} command={route.filter ? "" : "diwan demo --tcc"} />{/if}
-    {#if parts.some((part) => part?.more)}<p class="pad soft">There are more: the filter finds them.</p>{/if}
+    {:else}<Missing path={list("", route.filter)} empty={parts.includes(undefined) ? "" : route.filter ? "No transactions match the filter." : "No transactions yet. To run some, start the demo:"} command={route.filter ? "" : "diwan demo --tcc"} />{/if}
+    {#if parts.some((part) => part?.more)}<p class="pad soft">The list is truncated. Use the filter to find other transactions.</p>{/if}
   </div>
   {#if held?.locks.length}
-    <section class="card scroll"><div class="head"><h2>Locked rows</h2><span class="soft small">{held.locked}</span></div>
+    <section class="card scroll"><div class="head"><h2>Row locks</h2><span class="soft small">{held.locked}</span></div>
       <table><tbody>{#each held.locks as lock, place (place)}<tr><td class="id">{lock.row}<span class="under">{lock.resource}</span></td><td class="id">{#if lock.xid}<a href={link("transactions", lock.xid)}>{lock.xid}</a>{/if}</td></tr>{/each}</tbody></table></section>
   {/if}
 {/if}

@@ -1,12 +1,12 @@
 <script lang="ts">
-  // A change: first what it means, then whether to do it. The safe answer is the coloured one.
+  // An action button with a confirmation dialog that explains the effect. The safe choice is highlighted.
   import { live } from "../lib/live.svelte";
   import { straight } from "../lib/words";
   import Command from "./Command.svelte";
   interface Props {
     label: string;
     title?: string;
-    /** What it does, to the money above all. */
+    /** Description of the action's effect, especially on money. */
     means: string;
     command: string;
     run: () => Promise<string | undefined>;
@@ -35,7 +35,7 @@
   <Command line={command} />
   {#if refused}<p class="refused" role="alert">{refused}</p>{/if}
   <div class="row">
-    <button type="button" class={isSafe ? "" : "main"} onclick={() => dialog.close()}>Leave it</button>
+    <button type="button" class={isSafe ? "" : "main"} onclick={() => dialog.close()}>Cancel</button>
     <button type="button" class={isSafe ? "main" : ""} disabled={isBusy} onclick={go}>{label}</button>
   </div>
 </dialog>

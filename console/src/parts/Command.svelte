@@ -1,5 +1,5 @@
 <script lang="ts">
-  // What does the same in a terminal.
+  // A shell command with a button that copies it.
   import { forThisNode, straight } from "../lib/words";
   const { line: plain }: { line: string } = $props();
   const line = $derived(forThisNode(plain));
@@ -11,7 +11,7 @@
   }
 </script>
 
-<div class="command"><code>{straight(line)}</code><button type="button" onclick={copy}>{copied ? "copied" : "copy"}</button></div>
+<div class="command"><code>{straight(line)}</code><button type="button" onclick={copy}>{copied ? "Copied" : "Copy"}</button></div>
 
 <style>
   .command { display: flex; gap: 10px; align-items: center; background: var(--well); border-radius: 7px; padding: 7px 8px 7px 12px; }

@@ -1,5 +1,5 @@
 <script lang="ts">
-  // In place of what is not there: why, or what to type to get the first one.
+  // A placeholder for missing data: an error, an empty state with a suggested command, or a loading indicator.
   import { refusal } from "../lib/live.svelte";
   import Command from "./Command.svelte";
   const { path, empty = "", command = "" }: { path: string; empty?: string; command?: string } = $props();

@@ -1,5 +1,5 @@
 <script lang="ts">
-  // One saga: where it stands in its machine, what each try said, what happens next.
+  // The details of one saga: its current state, the result of each attempt, and the next retry.
   import type { DrawnState, SagaDetails, SagaDrawing, SagaStep } from "../lib/api";
   import { change, live } from "../lib/live.svelte";
   import { clock, count, quoted, span, straight, text, until } from "../lib/words";
@@ -8,7 +8,7 @@
 
   const { saga, drawing }: { saga: SagaDetails; drawing: SagaDrawing | undefined } = $props();
 
-  // Tries of one state that follow each other and failed alike are one line.
+  // Consecutive attempts of a state that failed with the same error are merged into one line.
   const steps = $derived.by(() => {
     const folded: (SagaStep & { tries: number })[] = [];
     for (const step of saga.history) {
@@ -26,7 +26,7 @@
   const next = $derived(saga.recovers_ms ?? saga.retry?.due_ms);
   const isUndoing = $derived(saga.compensation_status !== null);
 
-  /** Where a state stands; what undoes it is drawn with it. */
+  /** Returns the style and the icon of a state. A state and its compensation share one box. */
   function standing(state: DrawnState) {
     if (isOpen && (state.name === here || state.undo === here)) return { kind: "here", sign: "◷ " };
     if (undoneStates.has(state.name)) return { kind: "undone", sign: "↶ " };
@@ -34,7 +34,7 @@
     return saga.history.some((step) => step.state === state.name) ? { kind: "failed", sign: "! " } : { kind: "", sign: "" };
   }
 
-  // A note begins with what its state does to money, such as `debit $.[cents] from $.[from]`.
+  // A state's note starts with its effect on an account, such as `debit $.[cents] from $.[from]`.
   const filled = (note: string) => note.replace(/\$\.\[(\w+)\]/g, (whole, name: string) => (name in saga.variables ? straight(text(saga.variables[name])) : whole));
   function moves(effect: string, is: (name: string) => boolean) {
     const found = drawing?.states.filter((state) => is(state.name)).map((state) => new RegExp(`^${effect} (\\S+) (?:from|to) (\\S+),`).exec(state.note));
@@ -47,58 +47,58 @@
   const end = $derived(Math.max(beginning + 1, saga.history.at(-1)?.ended_ms ?? 0, isOpen ? live.now : (saga.ended_ms ?? 0)));
   const percent = (ms: number) => (100 * (ms - beginning)) / (end - beginning);
 
-  // Once it is being undone, the way on is back.
+  // Once compensation has started, a retry continues the compensation.
   const again = $derived(isUndoing ? "compensate" : "forward");
   const operate = (what: string) => () => change("POST", `/saga/v1/sagas/${encodeURIComponent(saga.id)}/${what}`);
   const command = (what: string) => `diwan saga ${what} ${quoted(saga.id)}`;
 </script>
 
 <div>
-  <p class="soft small">Saga <span class="id">{saga.id}</span>, machine <span>{saga.machine}</span>{#if saga.business_key}, for <b>{saga.business_key}</b>{/if}</p>
-  <h1>{#if isOpen && paid && isUndoing}{paid.amount} left {paid.account} and has not come back{:else if isOpen && paid && owed}{paid.amount} left {paid.account} and has not reached {owed.account}{:else if isOpen}<span>{here ?? "It"}</span> {saga.is_running ? "is under way" : "has not ended well"}{:else if saga.stuck}Set aside before it ended well{:else if saga.compensation_status === "SU"}Everything is undone{:else if saga.status === "SU"}Done{:else}Failed{/if}</h1>
-  <p><SagaState {saga} /> {#if saga.recovers_ms !== null}<span class="soft">It is tried again by itself, {count(saga.tries, "time")} so far.</span>
-    {:else if saga.retry}<span class="soft">The call has failed {count(saga.retry.failures, "time")}, and is made again by itself.</span>{/if}</p>
+  <p class="soft small">Saga <span class="id">{saga.id}</span>, definition <span>{saga.machine}</span>{#if saga.business_key}, business key <b>{saga.business_key}</b>{/if}</p>
+  <h1>{#if isOpen && paid && isUndoing}{paid.amount} was debited from {paid.account} but not refunded{:else if isOpen && paid && owed}{paid.amount} was debited from {paid.account} but not credited to {owed.account}{:else if isOpen}<span>{here ?? "The saga"}</span> {saga.is_running ? "is running" : "is stuck"}{:else if saga.stuck}Archived without finishing{:else if saga.compensation_status === "SU"}Compensated{:else if saga.status === "SU"}Succeeded{:else}Failed{/if}</h1>
+  <p><SagaState {saga} /> {#if saga.recovers_ms !== null}<span class="soft">The saga is retried automatically ({count(saga.tries, "attempt")} so far).</span>
+    {:else if saga.retry}<span class="soft">The call has failed {count(saga.retry.failures, "time")} and is retried automatically.</span>{/if}</p>
   {#if saga.trouble}<p class="soft">{saga.trouble}</p>{/if}
 </div>
 {#if saga.stuck && saga.is_archived}
-  <p>Nobody is called for it any more: it was settled by hand, or nobody decided in time.</p>
-  <div class="acts"><Ask label="Bring it back" means="It is in the list again, and can be tried again or undone. Nobody is called yet." command={command("reload")} run={operate("reload")} /></div>
+  <p>This saga is no longer retried. An operator marked it as resolved, or it was stuck for too long.</p>
+  <div class="acts"><Ask label="Reload from archive" means="The saga becomes active again, so that you can retry or compensate it. No service is called yet." command={command("reload")} run={operate("reload")} /></div>
 {:else if saga.stuck}
   <div class="acts">
-    <Ask isSafe label="Try now" title={`Try ${here} again now`} means="The service that failed is called once more. Nothing else changes." command={command(again)} run={operate(again)} />
+    <Ask isSafe label="Retry now" title={`Retry ${here} now`} means="The failed service is called again. Nothing else changes." command={command(again)} run={operate(again)} />
     {#if !isUndoing}
-      <Ask label="Skip" title={`Go on without ${here}`} means={`${owed ? `${owed.account} may never get ${owed.amount}. ` : ""}What ${here} does is not done, and the saga goes on behind it. Only if it was done in another way.`} command={command("skip")} run={operate("skip")} />
-      <Ask label="Undo" title="Undo what was done" means={`${paid ? `${paid.account} gets ${paid.amount} back. ` : ""}Everything that was done is undone. If the last try of ${here} was carried out although it said nothing, its effect stays: look there first.`} command={command("compensate")} run={operate("compensate")} />
+      <Ask label="Skip" title={`Skip ${here}`} means={`${owed ? `${owed.account} may never receive ${owed.amount}. ` : ""}The saga continues with the next step without executing ${here}. Skip a step only if its work was done by other means.`} command={command("skip")} run={operate("skip")} />
+      <Ask label="Compensate" title="Compensate the saga" means={`${paid ? `${paid.amount} is refunded to ${paid.account}. ` : ""}All completed steps are undone. If the last attempt of ${here} succeeded without a response, its effect remains, so check that service first.`} command={command("compensate")} run={operate("compensate")} />
     {/if}
-    <Ask label="Settled by hand" means="Nobody is called any more, and the saga leaves the list. The audit log keeps who did it." command={command("forget")} run={operate("forget")} />
+    <Ask label="Mark as resolved" means="Retries stop and the saga is archived. The audit log records this action." command={command("forget")} run={operate("forget")} />
   </div>
 {/if}
 <div class="two">
   <section class="card">
-    <div class="head"><h2>What happened</h2><span class="soft small">{clock(beginning)}, {span(end - beginning)}</span></div>
+    <div class="head"><h2>History</h2><span class="soft small">{clock(beginning)}, {span(end - beginning)}</span></div>
     <ol>
       {#each steps as step (step.id)}
         <li><details open={step === steps.at(-1) && !!step.exception}>
           <summary>
-            <span class="brief">{step.status === "SU" ? "✓" : step.ended_ms ? "!" : "▸"} <b>{step.state}</b> {#if step.tries > 1}<span class="soft">{step.tries} tries</span>{/if}</span>
+            <span class="brief">{step.status === "SU" ? "✓" : step.ended_ms ? "!" : "▸"} <b>{step.state}</b> {#if step.tries > 1}<span class="soft">{step.tries} attempts</span>{/if}</span>
             <svg viewBox="0 0 100 8" preserveAspectRatio="none" aria-hidden="true"><rect class={step.status} x={percent(step.started_ms)} width={Math.max(1, percent(step.ended_ms ?? end) - percent(step.started_ms))} height="8" /></svg>
-            <span class="num small soft">{step.ended_ms ? span(step.ended_ms - step.started_ms) : "waits"}</span>
+            <span class="num small soft">{step.ended_ms ? span(step.ended_ms - step.started_ms) : "running"}</span>
           </summary>
           <dl class="small">
-            <dt>began</dt><dd>{clock(step.started_ms)}</dd>
-            {#if step.input.length}<dt>given</dt><dd><code>{step.input.map(text).join(", ")}</code></dd>{/if}
-            {#if step.exception}<dt>said</dt><dd>{step.exception.message ?? step.exception.class}</dd>
-            {:else if step.output !== null}<dt>answered</dt><dd><code>{text(step.output)}</code></dd>{/if}
+            <dt>Started</dt><dd>{clock(step.started_ms)}</dd>
+            {#if step.input.length}<dt>Input</dt><dd><code>{step.input.map(text).join(", ")}</code></dd>{/if}
+            {#if step.exception}<dt>Error</dt><dd>{step.exception.message ?? step.exception.class}</dd>
+            {:else if step.output !== null}<dt>Output</dt><dd><code>{text(step.output)}</code></dd>{/if}
           </dl>
         </details></li>
       {/each}
-      {#if next}<li class="next soft">◷ <b>{here}</b> again {until(live.now, next)}</li>{/if}
+      {#if next}<li class="next soft">◷ <b>{here}</b> will be retried {until(live.now, next)}</li>{/if}
     </ol>
   </section>
   <div class="stack">
     {#if drawing}
       <section class="card pad">
-        <h2>Where it stands</h2>
+        <h2>State diagram</h2>
         <ol class="machine">
           {#each drawing.states as state (state.name)}
             {@const { kind, sign } = standing(state)}

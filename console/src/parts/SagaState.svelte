@@ -6,11 +6,11 @@
   const { saga }: { saga: Saga } = $props();
 </script>
 
-{#if saga.recovers_ms !== null}<Say kind="wait">{until(live.now, saga.recovers_ms)}</Say>
-{:else if saga.stuck && saga.is_archived}<Say kind="off">set aside</Say>
-{:else if saga.stuck}<Say kind="bad">wants a decision</Say>
-{:else if saga.retry?.due_ms}<Say kind="wait">{until(live.now, saga.retry.due_ms)}</Say>
-{:else if saga.is_running}<Say kind="run">under way</Say>
-{:else if saga.compensation_status === "SU"}<Say kind="off">undone</Say>
-{:else if saga.status === "SU"}<Say kind="good">done</Say>
+{#if saga.recovers_ms !== null}<Say kind="wait">retry {until(live.now, saga.recovers_ms)}</Say>
+{:else if saga.stuck && saga.is_archived}<Say kind="off">archived</Say>
+{:else if saga.stuck}<Say kind="bad">needs manual action</Say>
+{:else if saga.retry?.due_ms}<Say kind="wait">retry {until(live.now, saga.retry.due_ms)}</Say>
+{:else if saga.is_running}<Say kind="run">running</Say>
+{:else if saga.compensation_status === "SU"}<Say kind="off">compensated</Say>
+{:else if saga.status === "SU"}<Say kind="good">succeeded</Say>
 {:else}<Say kind="bad">failed</Say>{/if}

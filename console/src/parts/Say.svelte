@@ -1,5 +1,5 @@
 <script lang="ts">
-  // A state in words with a sign, so that nobody has to see its colour.
+  // A status badge. It has a label and an icon, so that it does not depend on colour alone.
   import type { Snippet } from "svelte";
   type Kind = "good" | "wait" | "bad" | "run" | "off";
   const { kind, children }: { kind: Kind; children: Snippet } = $props();

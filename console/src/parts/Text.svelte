@@ -1,5 +1,5 @@
 <script lang="ts">
-  // Users' text as it is. A long one scrolls, also by the keys.
+  // User-supplied text, shown verbatim. It can be focused, so that long text can be scrolled with the keyboard.
   const { text }: { text: string | undefined } = $props();
 </script>
 
