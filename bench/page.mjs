@@ -1,4 +1,4 @@
-// How long Chromium needs until the console's first page is drawn, in milliseconds: node bench/page.mjs ADDRESS [CHROMIUM]
+// Measures the console's first contentful paint in Chromium, in milliseconds: node bench/page.mjs ADDRESS [CHROMIUM]
 import { createRequire } from "node:module";
 
 const { chromium } = createRequire(new URL("../console/package.json", import.meta.url))("playwright-core");
@@ -14,7 +14,7 @@ for (let round = 0; round < 7; round++) {
       () =>
         new Promise((resolve) => {
           const told = (entries) => {
-            // The first paint, which has no content, may be told before it.
+            // The observer may first report the first paint, which has no content.
             for (const paint of entries.getEntriesByName("first-contentful-paint")) resolve(paint.startTime);
           };
           new PerformanceObserver(told).observe({ type: "paint", buffered: true });

@@ -1,4 +1,4 @@
-# Alerts for Prometheus. What to do about each stands in docs/operations.md under its name.
+# Prometheus alerting rules. docs/operations.md explains how to respond to each alert.
 groups:
   - name: diwan
     rules:
@@ -7,29 +7,29 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is down or cannot be scraped"
       - alert: DiwanNoLeader
         expr: max by (group) (diwan_raft_leading) == 0
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "nobody leads {{ $labels.group }}: it takes no writes"
+          summary: "Raft group {{ $labels.group }} has no leader and cannot accept writes"
       - alert: DiwanFollowerBehind
         expr: diwan_raft_peer_lag_entries > 10000
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.peer }} is {{ $value }} entries behind in {{ $labels.group }}"
+          summary: "Follower {{ $labels.peer }} lags by {{ $value }} entries in Raft group {{ $labels.group }}"
       - alert: DiwanDiskFull
         expr: diwan_wal_full == 1
         labels: { severity: critical }
         annotations:
-          summary: "the disk of {{ $labels.instance }} is full: it refuses writes"
+          summary: "The disk of {{ $labels.instance }} is full, so the node rejects writes"
       - alert: DiwanContradiction
         expr: increase(diwan_raft_two_leaders_total[10m]) + increase(diwan_raft_committed_conflicts_total[10m]) + increase(diwan_raft_followers_lost_log_total[10m]) > 0
         labels: { severity: critical }
         annotations:
-          summary: "members of {{ $labels.group }} contradict each other"
+          summary: "Raft group {{ $labels.group }} has two leaders, conflicting entries or a follower that lost its log"
       - alert: DiwanClusterConflict
         expr: max by (instance) (diwan_raft_cluster_conflict) == 1
         labels: { severity: critical }
@@ -40,48 +40,48 @@ groups:
         for: 15s
         labels: { severity: critical }
         annotations:
-          summary: "the clock of {{ $labels.instance }} disagrees with the majority or has jumped"
+          summary: "The clock of {{ $labels.instance }} disagrees with the majority or has jumped"
       - alert: DiwanLogInFuture
         expr: diwan_clock_future_logs > 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "logs on {{ $labels.instance }} hold a future time"
+          summary: "Replicated logs on {{ $labels.instance }} contain a timestamp in the future"
       - alert: DiwanStrangers
         expr: increase(diwan_node_untokened_total[10m]) + increase(diwan_node_hellos_refused_total[10m]) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} is spoken to without the cluster's token"
+          summary: "{{ $labels.instance }} is receiving node traffic without a valid cluster token"
       - alert: DiwanCertificateEnds
         expr: diwan_certificate_days_left < 14 or (diwan_console_certificate_end_seconds - time()) / 86400 < 14 or (diwan_security_certificate_end_seconds - time()) / 86400 < 14
         labels: { severity: warning }
         annotations:
-          summary: "a certificate of {{ $labels.instance }} ends in {{ $value }} days"
+          summary: "A certificate of {{ $labels.instance }} expires in {{ $value }} days"
       - alert: DiwanVersionHeldBack
         expr: diwan_raft_program_version > diwan_raft_version
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.group }} waits for a member that is not upgraded"
+          summary: "Raft group {{ $labels.group }} cannot use its new version until all members are upgraded"
       - alert: DiwanTransactionsStuck
         expr: diwan_tx_stuck > 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} distributed transactions wait for somebody"
+          summary: "{{ $value }} distributed transactions are stuck waiting for a branch to commit or roll back"
       - alert: DiwanMessagesLost
         expr: increase(diwan_mq_lost_total[10m]) > 0
         labels: { severity: critical }
         annotations:
-          summary: "messages went that a group had not consumed, for want of disk"
+          summary: "Unconsumed messages were deleted because disk space ran out"
       - alert: DiwanArchiveLost
         expr: increase(diwan_archive_lost_total[10m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} could not write down what has ended"
+          summary: "{{ $labels.instance }} failed to write to its archive and dropped finished records"
       - alert: DiwanTracesRefused
         expr: increase(diwan_observe_spans_dropped_total{reason!="invalid"}[10m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} refuses spans: {{ $labels.reason }}"
+          summary: "{{ $labels.instance }} is dropping spans: {{ $labels.reason }}"

@@ -1,11 +1,12 @@
-# Three nodes of one cluster, each with a disk of its own. Before: kubectl create secret generic diwan-token --from-literal=token=$(openssl rand -hex 32)
+# A cluster of three nodes, each with its own volume. Create the cluster token first:
+#   kubectl create secret generic diwan-token --from-literal=token=$(openssl rand -hex 32)
 apiVersion: v1
 kind: Service
 metadata:
   name: diwan-nodes
   labels: { app: diwan }
 spec:
-  # Nodes have to find each other before they are ready.
+  # Nodes must resolve each other's names before they can become ready.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: { app: diwan }
@@ -34,7 +35,7 @@ data:
     peers = ["diwan-0.diwan-nodes:8701", "diwan-1.diwan-nodes:8701", "diwan-2.diwan-nodes:8701"]
     listen = "0.0.0.0:8701"
     [raft]
-    # Two pods that have lost their volumes must not begin a second cluster.
+    # Two pods that have lost their volumes must not bootstrap a second cluster.
     begin_with_all = true
     [log]
     format = "json"
@@ -43,7 +44,7 @@ data:
     # The exposed ports have no login. Narrow this to the networks of your pods and Kubernetes nodes.
     allow = ["10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7"]
     [cluster]
-    # The token authenticates the nodes. `diwan security check` reports their port until [tls] encrypts it too.
+    # The token authenticates the nodes. `diwan security check` reports their port until [tls] also encrypts it.
     token_file = "/token/token"
     [probe]
     listen = "0.0.0.0:8791"
@@ -61,7 +62,7 @@ metadata:
 spec:
   serviceName: diwan-nodes
   replicas: 3
-  # All three are needed to begin.
+  # Start the pods in parallel, because bootstrapping the cluster needs all three.
   podManagementPolicy: Parallel
   selector:
     matchLabels: { app: diwan }
