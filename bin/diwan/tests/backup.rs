@@ -146,7 +146,7 @@ fn a_backup_under_load_has_all_that_was_acknowledged_before() {
     let restored_ms = diwan_call::now_ns() / 1_000_000;
     let (code, out, err) = restore(&backup, &data);
     assert_eq!(code, 0, "{err}");
-    assert!(out.contains("alone in a new cluster"), "{out}");
+    assert!(out.contains("the only member of a new cluster"), "{out}");
     let restored = Server::start_at(&data, &host, &[]);
     restored.until_ready();
     restored.until(&format!("GET /observe/v1/traces/{}", "7".repeat(32)), "");
@@ -219,10 +219,7 @@ fn a_backup_names_the_roles_that_it_lacks() {
     let node = Server::start(root.path(), &free_host(), &["--no-mq", "--no-job"]);
     node.until("GET /readyz", "");
     let made = node.done(&["backup", &root.path().join("backup").display().to_string()]);
-    assert!(
-        made.ends_with("turned off at that node: job, mq\n"),
-        "{made}"
-    );
+    assert!(made.contains("were off on that node: job, mq\n"), "{made}");
 }
 
 #[test]

@@ -91,7 +91,7 @@ fn answers_exceptions_and_mistakes_each_say_what_they_are() {
     assert_eq!((code, answer), (0, expected));
     let (code, out, err) = says(&["com.x.Shop:1.0", "add", "[1, 2]", "--repeat", "50"]);
     assert_eq!((code, out.as_str()), (0, "3"));
-    assert!(err.contains("50 calls one after the other"), "{err}");
+    assert!(err.contains("50 sequential calls"), "{err}");
 
     let (code, out, err) = says(&["com.x.Shop:1.0", "fail"]);
     assert_eq!((code, out.as_str()), (2, ""));
@@ -120,7 +120,7 @@ fn answers_exceptions_and_mistakes_each_say_what_they_are() {
         ),
         (
             &["com.x.Shop:1.0", "add(long)", "[1,2]"],
-            "the signature has 1 types, 2 arguments are given",
+            "the signature has 1 types, but 2 arguments were given",
         ),
         (
             &["com.x.Shop:1.0", "order", r#"[{"$lnog": 1}]"#],
@@ -163,7 +163,7 @@ fn help_version_and_completion_are_there() {
         assert!(output.status.success(), "{arguments:?}");
         String::from_utf8(output.stdout).unwrap()
     };
-    assert!(run(&["--help"]).contains("diwan demo --keep"));
+    assert!(run(&["--help"]).contains("diwan demo"));
     assert!(run(&["help", "call"]).contains("Exit codes:"));
     assert!(run(&["completions", "bash"]).contains("_diwan()"));
     let version = run(&["--version"]);

@@ -30,9 +30,9 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
             assert_eq!(other.diwan(command).0, 1, "{command:?}");
         }
         let added = first.done(&["cluster", "add", &other.name()]);
-        assert!(!added.contains("as it was"), "{added}");
+        assert!(!added.contains("unchanged"), "{added}");
         let again = first.done(&["cluster", "add", &other.name()]);
-        assert!(!again.contains("done"), "{again}");
+        assert!(!again.contains(" changed"), "{again}");
         other.until_ready();
     }
     // The status must also be correct after the groups have become quiescent.
@@ -107,7 +107,7 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
     );
     first.done(&["cluster", "remove", &fourth.name()]);
     assert_eq!(fourth.diwan(&["backup", "-"]).0, 1);
-    let (code, out, _) = first.diwan(&["cluster", "add", &lost]);
+    let (code, out, _) = first.diwan(&["cluster", "add", &lost, "--wait", "0"]);
     assert!(code == 1 && out.contains("not connected"), "{out}");
     let again = first.done(&["cluster", "remove", &fourth.name()]);
     assert!(again.contains("is not a member of the cluster"), "{again}");

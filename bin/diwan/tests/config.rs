@@ -183,7 +183,10 @@ fn some_clients_get_a_new_value_and_give_it_back() {
     server.done(&["import", zip, "--namespace", "precopy"]);
     server.done(&["export", zip, "--namespace", "copy"]);
     let imported = server.done(&["import", zip, "--namespace", "third"]);
-    assert_eq!(imported, "1 published, 0 were there\n");
+    assert_eq!(
+        imported,
+        "Imported 1 configuration into namespace third; 0 already existed.\n"
+    );
     assert_eq!(
         diwan_zip::entries(&std::fs::read(zip).unwrap())
             .unwrap()

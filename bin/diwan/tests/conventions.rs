@@ -207,14 +207,15 @@ fn files_may_have_a_byte_order_mark_and_a_syntax_error_is_located_once() {
         assert_eq!(run(&format!("\u{feff}{valid}")), run(valid), "{command}");
         let (code, out, err) = run(invalid);
         let text = out + &err;
-        assert!(code != 0 && text.matches(name).count() == 1, "{text}");
+        assert!(code != 0 && text.contains(name), "{text}");
         let locations = [
             ":2:3:",
             "line 2, column 3",
             ":2: invalid JSON at column 3",
             ":2: invalid YAML at column 3",
         ];
-        assert!(locations.iter().any(|it| text.contains(it)), "{text}");
+        let reports = locations.iter().flat_map(|it| text.matches(it));
+        assert_eq!(reports.count(), 1, "{text}");
     }
 }
 

@@ -92,7 +92,7 @@ fn rules_are_listed_checked_and_remembered() {
     let rules = |action: &[&str]| server.ask(&[&["guard", "rules"], action].concat()).1;
     let listed = rules(&["list"]);
     assert!(
-        listed.contains("application") && listed.contains("shop"),
+        listed.contains("APPLICATION") && listed.contains("shop"),
         "{listed}"
     );
     let newest: serde_json::Value = serde_json::from_str(&rules(&["get", "shop"])).unwrap();
@@ -104,7 +104,7 @@ fn rules_are_listed_checked_and_remembered() {
     );
     assert_eq!(earlier.lines().count(), 1);
     let checked = server.ask(&["guard", "rules", "check", file]);
-    assert_eq!(checked, (0, format!("{file}: 1 rules\n"), String::new()));
+    assert_eq!(checked, (0, format!("{file}: 1 rule\n"), String::new()));
     fs::write(
         file,
         r#"{"flow": [{"resource": "pay", "count": -1}, {"resource": "pay", "count": 1}]}"#,
@@ -122,7 +122,7 @@ fn rules_are_listed_checked_and_remembered() {
     );
     assert!(why.contains("flow rule 0, count"), "{why}");
     let lenient = server.ask(&["guard", "rules", "check", "--lenient", file]);
-    assert_eq!((lenient.0, lenient.1), (0, format!("{file}: 1 rules\n")));
+    assert_eq!((lenient.0, lenient.1), (0, format!("{file}: 1 rule\n")));
     fs::write(file, "[").unwrap();
     let (code, said, why) = server.ask(&["guard", "rules", "check", "--lenient", file]);
     assert!(code == 1 && said.is_empty() && why.contains(file), "{why}");
@@ -333,14 +333,14 @@ fn a_node_gives_programs_their_rules_and_shows_what_they_do() {
         decision
     };
     until("no rules came", || matches!(call(), Decision::Refused(_)));
-    until("nobody is told why", || {
+    until("the reason is not reported", || {
         call();
         let (_, why, _) = ask(&["guard", "explain", "pay"]);
         why.contains("at most 0 calls per second")
     });
     let (_, top, _) = ask(&["guard", "top", "--once"]);
     let has = |text: &str| top.contains(text);
-    assert!(["shop", "pay", "waiting"].into_iter().all(has), "{top}");
+    assert!(["shop", "pay", "WAITING"].into_iter().all(has), "{top}");
     // Rejected calls are recorded. A replay shows that they would pass with a higher limit.
     let admin = node.admin.clone();
     let recording = std::thread::spawn(move || {

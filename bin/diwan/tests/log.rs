@@ -38,7 +38,10 @@ fn owner(nodes: &[Node], but: Option<usize>) -> usize {
                 return place;
             }
         }
-        assert!(began.elapsed() < Duration::from_secs(30), "nobody leads");
+        assert!(
+            began.elapsed() < Duration::from_secs(30),
+            "there is no leader"
+        );
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -361,7 +364,10 @@ fn a_cluster_moves(url: &str) {
     let written = |node: &Node| node.http("PUT /meta/owner", "Ann").0 == 200;
     let began = Instant::now();
     while !nodes.iter().any(written) {
-        assert!(began.elapsed() < Duration::from_secs(20), "nobody leads");
+        assert!(
+            began.elapsed() < Duration::from_secs(20),
+            "there is no leader"
+        );
     }
     for node in nodes {
         assert_eq!(node.end("-TERM").0, Some(0));

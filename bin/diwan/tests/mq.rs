@@ -116,7 +116,7 @@ fn an_operator_sees_what_clients_send_and_a_restart_keeps_it() {
     let mut queue = start(root.path());
     assert_eq!(
         queue.mq(&["topic", "create", "orders", "--queues", "1"]),
-        "done\n"
+        "Created topic orders: queues 1, type any, perm 6, durability default.\n"
     );
     let id = queue.mq(&[
         "send", "orders", "order 17", "--tag", "paid", "--key", "k17",
@@ -664,7 +664,7 @@ fn keys_are_given_and_taken_away_while_the_queue_runs() {
         assert!(began.elapsed() < Duration::from_secs(30), "{error}");
     }
     assert!(send("stock", &secret).is_err());
-    assert_eq!(key(&[]), "done");
+    assert_eq!(key(&[]), "Deleted access key shop.");
     while send("orders", &secret).is_ok() {
         assert!(began.elapsed() < Duration::from_secs(60));
     }

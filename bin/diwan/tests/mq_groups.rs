@@ -58,11 +58,7 @@ fn what_a_consumer_with_order_gives_up_is_a_dead_letter_until_an_operator_sees_t
             .for_each(|_| client.say(code::SEND_MESSAGE_V2, &with(&SEND, &given_up), b"poison"));
         (0..100).for_each(|_| assert_eq!(client.answer().unwrap().0.code, 0));
     }
-    assert!(
-        queue
-            .mq(&["dlq", "list", "billing"])
-            .ends_with("poison\nand 100 more\n")
-    );
+    assert!(queue.mq(&["dlq", "list", "billing"]).ends_with("poison\n"));
     for (query, length, more, total) in [
         ("", 1_000, true, json!(1_100)),
         ("offset=1050", 50, false, json!(1_100)),
@@ -82,7 +78,10 @@ fn what_a_consumer_with_order_gives_up_is_a_dead_letter_until_an_operator_sees_t
             "{query}"
         );
     }
-    assert_eq!(queue.mq(&["dlq", "resend", "billing"]), "1100 messages\n");
+    assert_eq!(
+        queue.mq(&["dlq", "resend", "billing"]),
+        "Resent 1100 dead letters of group billing.\n"
+    );
     let last = with(&pull("1099", "0"), &[("topic", "%RETRY%billing")]);
     let (_, body) = client.ask(code::PULL_MESSAGE, &last, b"");
     assert!(
@@ -93,7 +92,10 @@ fn what_a_consumer_with_order_gives_up_is_a_dead_letter_until_an_operator_sees_t
             .contains("RETRY_TOPIC\u{1}orders")
     );
     send(&mut client, &given_up, b"poison");
-    assert_eq!(queue.mq(&["dlq", "drop", "billing"]), "1 messages\n");
+    assert_eq!(
+        queue.mq(&["dlq", "drop", "billing"]),
+        "Deleted 1 dead letter of group billing.\n"
+    );
     assert_eq!(queue.mq(&["dlq", "list", "billing"]), "");
 }
 
@@ -117,12 +119,12 @@ fn a_half_message_is_its_producers_and_counts_from_its_commit() {
     assert!(
         queue
             .mq(&["show", "half"])
-            .ends_with("waits for its transaction\n")
+            .ends_with("is waiting for its transaction.\n")
     );
     assert!(
         queue
             .mq(&["show", "never"])
-            .ends_with("waits for its time\n")
+            .ends_with("is waiting for its time.\n")
     );
     let between = jiff::Timestamp::now() + std::time::Duration::from_millis(400);
     queue

@@ -40,7 +40,7 @@ fn two_clusters(root: &Path) -> [Server; 3] {
         node.until_says("GET /readyz", "two clusters are in conflict");
     }
     let status = nodes[0].done(&["cluster", "status"]);
-    for part in ["stopped", &old_id, &new_id, "cluster recover --accept-loss"] {
+    for part in ["Stopped", &old_id, &new_id, "cluster recover --accept-loss"] {
         assert!(status.contains(part), "{part}: {status}");
     }
     nodes
@@ -65,7 +65,7 @@ fn recover(kept: &Server, left_out: &mut [Server], expected: &str) {
         assert_eq!(cluster_id(node), cluster_id(kept));
     }
     let again = kept.done(&["cluster", "recover", "--accept-loss"]);
-    assert!(!again.contains("done"), "{again}");
+    assert!(!again.contains(" changed"), "{again}");
 }
 
 #[test]

@@ -301,10 +301,13 @@ fn one_node_is_asked_and_operated() {
         ask(meta, "GET /stopPushDataSwitch/close", browser, "").0,
         403
     );
-    assert_eq!(registry.text(&["switch", "open"]), "open: pushes go out\n");
+    assert_eq!(
+        registry.text(&["switch", "open"]),
+        "open: pushes are enabled\n"
+    );
     until(
         || registry.text(&["switch", "status"]),
-        |said| said == "open: pushes go out\n",
+        |said| said == "open: pushes are enabled\n",
     );
 
     // Update the address blacklist and take clients offline.
@@ -364,7 +367,10 @@ fn one_node_is_asked_and_operated() {
             |said| said["data"] == listed,
         );
     }
-    assert_eq!(registry.text(&["guard", "list"]), "nothing is held back\n");
+    assert_eq!(
+        registry.text(&["guard", "list"]),
+        "no service is under shrink protection\n"
+    );
     let (_, metrics) = registry.node.http("GET /metrics", "");
     for line in [
         "diwan_registry_publishers 1",
@@ -440,16 +446,20 @@ fn three_nodes_are_asked_together() {
     drop(nodes[1].connect(12));
     let held = until(
         || first.text(&["guard", "list"]),
-        |said| said != "nothing is held back\n",
+        |said| said != "no service is under shrink protection\n",
     );
     assert!(held.contains(&ids[1]) && !held.contains(&ids[2]), "{held}");
-    assert!(held.contains("many DEFAULT_GROUP    12"), "{held}");
+    assert!(held.contains("many DEFAULT_GROUP         12"), "{held}");
     let released = first.text(&["guard", "release", "many"]);
     assert!(
-        released.contains(&format!("{}: let go", ids[1])),
+        released.contains(&format!("{}: released", ids[1])),
         "{released}"
     );
-    assert_eq!(released.matches("held nothing").count(), 2, "{released}");
+    assert_eq!(
+        released.matches("was not protected").count(),
+        2,
+        "{released}"
+    );
     until(
         || nodes[2].text(&["instances", "many"]),
         |said| said == "many DEFAULT_GROUP has no instances\n",
@@ -466,7 +476,7 @@ fn three_nodes_are_asked_together() {
     for other in &nodes {
         until(
             || other.text(&["switch", "status"]),
-            |said| said == "closed: nothing is pushed\n",
+            |said| said == "closed: pushes are stopped\n",
         );
     }
     first.text(&["offline", "10.0.0.7"]);
@@ -519,7 +529,11 @@ fn access_keys_are_in_the_log() {
         "{err}"
     );
     let (code, out, err) = first.run_with(&["keys", "add", "shop"], "0123456789abcdef\n");
-    assert_eq!((code, out.as_str()), (0, "shop is known\n"), "{err}");
+    assert_eq!(
+        (code, out.as_str()),
+        (0, "Saved access key shop.\n"),
+        "{err}"
+    );
     until(|| other.text(&["keys", "list"]), |said| said == "shop\n");
     // Clients that did not sign must register again, and are rejected.
     until(count, |instances| {
@@ -553,7 +567,7 @@ fn access_keys_are_in_the_log() {
     first.text(&["keys", "remove", "shop"]);
     until(
         || other.text(&["keys", "list"]),
-        |said| said == "no access keys in the log\n",
+        |said| said == "no access keys are stored\n",
     );
     let after = other.connect(3);
     until(
@@ -584,7 +598,7 @@ fn what_was_stopped_is_stopped_after_a_restart_from_the_beginning() {
     let registry = start();
     assert_eq!(
         registry.text(&["switch", "status"]),
-        "closed: nothing is pushed\n"
+        "closed: pushes are stopped\n"
     );
     assert_eq!(registry.text(&["offline"]), "offline: 10.0.0.7\n");
 }

@@ -87,13 +87,13 @@ fn three_nodes_do_what_an_operator_asks() {
     assert!(
         nodes[0]
             .raft(&["transfer-leader", &follower.id])
-            .contains("leads already")
+            .contains("is already the leader")
     );
     assert!(nodes[0].raft(&["transfer-leader"]).contains("->"));
     assert!(
         nodes[0]
             .raft(&["snapshot"])
-            .contains("has a snapshot of system")
+            .contains("took a snapshot of group system")
     );
     let (_, body) = leader(&nodes).http("GET /raft/system", "");
     assert!(body.contains("\"taken\":1"), "{body}");

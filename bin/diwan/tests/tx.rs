@@ -169,6 +169,12 @@ impl World {
         said(command.output().unwrap())
     }
 
+    /// Runs a command that changes a transaction, and returns the new status.
+    fn status_after(&self, arguments: &[&str]) -> String {
+        let output = self.text(arguments);
+        output.split_whitespace().next_back().unwrap().to_owned()
+    }
+
     fn text(&self, arguments: &[&str]) -> String {
         let (code, out, err) = self.run(arguments);
         assert_eq!(code, 0, "{arguments:?}: {out} {err}");
@@ -235,11 +241,11 @@ fn an_operator_sees_and_decides_what_nobody_finishes() {
         shown.contains("account:1,2") && shown.contains("jdbc:db"),
         "{shown}"
     );
-    assert_eq!(world.text(&["forget", &id]), "Finished\n");
+    assert_eq!(world.status_after(&["forget", &id]), "Finished");
     assert_eq!(world.text(&["locks"]), "no locks\n");
     let archived = world.text(&["show", &id]);
     assert!(
-        archived.contains("lasted") && archived.contains("jdbc:db"),
+        archived.contains("duration") && archived.contains("jdbc:db"),
         "{archived}"
     );
     let ended = world.text(&["list", "--ended", "--status", "Finished"]);
@@ -309,7 +315,7 @@ fn the_console_stops_starts_and_deletes_and_so_does_an_operator() {
     assert!(stuck.contains(&stopped.1), "{stuck}");
     let (code, _) = order("PUT globalSession/startGlobalSession", &of);
     assert_eq!(code, 200);
-    assert_eq!(world.text(&["stop", &id]).trim(), stopped.1);
+    assert_eq!(world.status_after(&["stop", &id]), stopped.1);
     let of_branch = format!("{of}&branchId={branch}");
     assert_eq!(order("GET globalLock/check", &of_branch).0, 200);
     let (stop, start) = ("stopBranchSession", "startBranchSession");
@@ -320,7 +326,7 @@ fn the_console_stops_starts_and_deletes_and_so_does_an_operator() {
     let delete = "DELETE branchSession/deleteBranchSession";
     assert_eq!(order(delete, &format!("{of}&branchId=7")).0, 409);
     assert_eq!(order(delete, &of_branch), finished);
-    let ended = world.until(&["show", &id], |said| said.contains("lasted"));
+    let ended = world.until(&["show", &id], |said| said.contains("duration"));
     assert!(ended.contains("Rollbacked"), "{ended}");
 
     let id = client.begin("another");
@@ -334,7 +340,7 @@ fn the_console_stops_starts_and_deletes_and_so_does_an_operator() {
     assert_eq!(order(free, &row(2)).0, 200);
     assert_eq!(order(free, &row(2)).0, 409);
     let unlock = ["unlock", &id, "--resource", "jdbc:db", "--row", "account:3"];
-    assert_eq!(world.text(&unlock), "Begin\n");
+    assert_eq!(world.status_after(&unlock), "Begin");
     let locks = world.text(&["locks"]);
     assert!(locks.contains("account:1") && !locks.contains("account:2"));
     client.ask(&Message::GlobalRollback(xid(&id)));
@@ -352,8 +358,8 @@ fn the_console_stops_starts_and_deletes_and_so_does_an_operator() {
     shown("Registered");
     assert_eq!(world.run(&["forget", &id, "--branch", "0"]).0, 1);
     assert_eq!(
-        world.text(&["forget", &id, "--branch", &branch]),
-        "Finished\n"
+        world.status_after(&["forget", &id, "--branch", &branch]),
+        "Finished"
     );
 
     let id = client.begin("a fourth");
@@ -401,7 +407,7 @@ fn who_comes_back_is_told_at_once_also_after_the_node_was_killed() {
     world.until(&["list"], |said| said == "no transactions\n");
     // Archive records that were not yet durable are recovered from the log.
     for _ in 0..2 {
-        let archived = world.until(&["show", &id], |said| said.contains("lasted"));
+        let archived = world.until(&["show", &id], |said| said.contains("duration"));
         assert!(
             archived.contains("inventory") && archived.contains("PhaseTwo_Committed"),
             "{archived}"

@@ -2,7 +2,7 @@
 
 /** The body of every unsuccessful response. */
 export interface ApiError {
-  /** A description for people. Its wording may change. */
+  /** Human-readable description of the error. Its wording may change between releases. */
   error: string;
   code: ErrorCode;
 }
@@ -11,7 +11,7 @@ export interface ApiError {
 export type Audience = { percent: number } | { ips: string[] } | { label: { name: string; value: string } };
 
 export interface AuditEntry {
-  /** An RFC 3339 timestamp. */
+  /** Time of the change, in RFC 3339 format. */
   time: string;
   who: string | null;
   from: string;
@@ -22,20 +22,20 @@ export interface AuditEntry {
   outcome: number;
 }
 
-/** The newest matching changes, the oldest first. `offset` counts from the newest. */
+/** A page of the audit log: the newest matching changes in chronological order. `offset` counts */
 export interface AuditLog {
   changes: AuditEntry[];
   more: boolean;
   total: number | null;
 }
 
-/** The behaviour of an executor that is already running the job. */
+/** Block strategy: the behaviour of an executor that is already running the job. */
 export type Block = "SERIAL_EXECUTION" | "DISCARD_LATER" | "COVER_EARLY";
 
 export interface Branch {
   id: number | string;
   id_text: string;
-  /** `AT`, `TCC`, `SAGA` or `XA`. */
+  /** Branch type: `AT`, `TCC`, `SAGA` or `XA`. */
   type: string;
   status: string;
   resource: string;
@@ -46,11 +46,11 @@ export interface Branch {
   data: string;
 }
 
-/** The number of branches in a list of transactions, and the branches of a single transaction. */
+/** A transaction's branches: only their number in list responses, and the full list for a single */
 export type Branches = number | Branch[];
 
 export interface ClockConfirmation {
-  /** Whether a jump was being held back. */
+  /** Whether the node was ignoring a clock jump before this request. */
   was_held: boolean;
 }
 
@@ -60,11 +60,11 @@ export interface ClockRepair {
 }
 
 export interface ClockStatus {
-  /** `trusted`, `outvoted`, `held` or `unchecked`. */
+  /** State of the node's clock: `trusted`, `outvoted`, `held` or `unchecked`. */
   state: string;
-  /** The time that the node uses, in milliseconds since 1970. */
+  /** Time that the node uses, in milliseconds since the Unix epoch. */
   now_ms: number;
-  /** How far the node's own clock is ahead of `now_ms`. */
+  /** Milliseconds by which the node's own clock is ahead of `now_ms`. */
   ahead_ms: number;
   peers: PeerClock[];
   /** The logs that need `diwan clock repair`. */
@@ -80,26 +80,26 @@ export interface ClusterGroup {
   /** The voters that respond to the leader. */
   alive?: string[] | null;
   learners?: string[] | null;
-  /** How far the log's wall time is ahead of the leader's clock. */
+  /** Seconds by which the leader's clock is ahead of the log's time. */
   clock_ahead_s?: number | null;
   may_fail: number | null;
-  /** The reason why the leader has not reported. */
+  /** Error that prevented the leader from reporting the group's status. */
   error?: string | null;
 }
 
 export interface ClusterNode {
   node: string;
   alive: boolean | null;
-  /** The groups of which the node is the leader. */
+  /** Groups that the node leads. */
   leads: string[];
   /** The node's lag in entries, summed over all groups. */
   behind: number;
-  /** The time since an unresponsive node last responded. */
+  /** Time since an unreachable node last responded, in milliseconds. */
   silent_ms: number | null;
 }
 
 export interface ClusterStatus {
-  /** A one-line summary. */
+  /** One-line summary of the cluster's health and fault tolerance. */
   verdict: string;
   cluster_id: string | null;
   /** The number of nodes that can fail without stopping a group. */
@@ -111,13 +111,13 @@ export interface ClusterStatus {
 }
 
 export interface ConfigItem {
-  /** `NAMESPACE/GROUP/DATA-ID`. */
+  /** Full name of the item: `NAMESPACE/GROUP/DATA-ID`. */
   name: string;
   namespace: string;
   group: string;
   data_id: string;
   revision: number;
-  /** Null if the item was deleted or has only gray releases. */
+  /** Release that clients receive by default. Null if the item was deleted or has only gray */
   live: Release | null;
   grays: Record<string, GrayRelease>;
   /** Previous releases. Absent in lists. */
@@ -184,7 +184,7 @@ export interface DecisionResult {
 /** The state of a message in one consumer group. */
 export interface Delivery {
   group: string;
-  /** `waiting`, `given`, `again`, `consumed` or `dead`. */
+  /** Delivery state: `waiting`, `given`, `again`, `consumed` or `dead`. */
   state: string;
   attempts: number | null;
   reconsumed: number | null;
@@ -193,7 +193,7 @@ export interface Delivery {
 export interface Difference {
   service: string;
   regist_id: string;
-  /** `differs` or `only at NODE`. */
+  /** Kind of difference: `differs` or `only at NODE`. */
   difference: string;
 }
 
@@ -213,7 +213,7 @@ export interface DrawnState {
   undo: string | null;
   /** Whether execution continues with the next state in the list. */
   goes_on: boolean;
-  /** The other transitions. */
+  /** Transitions other than the one to the next state in the list. */
   ways: DrawnTransition[];
 }
 
@@ -240,19 +240,19 @@ export interface ExecutorList {
 }
 
 export interface ExecutorReply {
-  /** Absent if the executor did not respond. */
+  /** Result code of the executor's response. Absent if the executor did not respond. */
   code?: number | null;
   message: string;
 }
 
-/** The reason why a job ran at a time, or did not. */
+/** An explanation of why a job did or did not run at a given time. */
 export interface Explanation {
   job: string;
   time: number;
   /** A stable keyword, such as `RAN`, `MISSED` or `NOT_DUE`. */
   verdict: string;
   text: string;
-  /** The time since which the job has had its schedule. */
+  /** Time at which the job's current schedule took effect. */
   since: number;
   runs: Run[];
 }
@@ -310,7 +310,7 @@ export interface FlowSettings {
 
 /** Access to a namespace and a group. `*` matches all of them. */
 export interface Grant {
-  /** Empty for `public`. */
+  /** Namespace of the grant. Empty for the `public` namespace. */
   namespace: string;
   group: string;
   writes: boolean;
@@ -335,7 +335,7 @@ export interface GuardRelease {
   released: Record<string, { error: string } | boolean>;
 }
 
-/** The last second of a resource in one process. */
+/** Statistics of a resource in one process for the last second. */
 export interface GuardedResource {
   app: string;
   /** The process's address and ID or port. */
@@ -396,17 +396,17 @@ export interface InstanceView {
   cell: string;
   /** The published data. */
   data: (string | null)[];
-  /** The publisher's count of changes. */
+  /** Version of the registration, which the publisher increments on each change. */
   version: number;
   /** The time of the last change, by the publisher's clock. */
   timestamp: number;
-  /** `connected`; `grace` or `held` after a disconnect; `elsewhere` at another node. */
+  /** State of the publisher: `connected`; `grace` or `held` after a disconnect; `elsewhere` if it */
   state: string;
-  /** The instance was restored at the node's start, and its publisher has not reconnected. */
+  /** Whether the instance was restored at startup and its publisher has not reconnected yet. */
   provisional: boolean;
 }
 
-/** A job with its status. `PUT` accepts it too: it applies `paused` and ignores the other status. */
+/** A job with its status. `PUT` also accepts this type: it applies `paused` and ignores the other */
 export interface Job {
   /** The application whose executors run the job. */
   app: string;
@@ -453,7 +453,7 @@ export interface JobList {
   total: number | null;
 }
 
-/** At most one kind of schedule is set. Without any, the job runs only when it is triggered. */
+/** The schedule of a job. At most one kind is set. A job without a schedule runs only when it is */
 export interface JobSchedule {
   cron?: string | null;
   /** The time zone of `cron`. The default is UTC. */
@@ -466,14 +466,14 @@ export interface JobSchedule {
   at?: JobTime | null;
 }
 
-/** A program that replaces a handler. */
+/** A script that the executor runs instead of a handler (XXL-JOB's GLUE mode). */
 export interface JobScript {
   /** XXL-JOB's name of the language, such as `GLUE_SHELL`. */
   type: string;
   source: string;
 }
 
-/** Milliseconds since 1970. Requests may also use RFC 3339. */
+/** A time in milliseconds since the Unix epoch. Requests may also use an RFC 3339 string. */
 export type JobTime = number | string;
 
 export interface KeyAdded {
@@ -528,7 +528,7 @@ export interface Message {
   id: string;
   topic: string;
   queue: number;
-  /** Null while the message is not in its queue yet. */
+  /** Offset of the message in its queue. Null while the message is not in its queue yet. */
   offset: number | null;
   stored_ms: number;
   born_host: string;
@@ -546,11 +546,11 @@ export interface Message {
 /** An access key of the message queue. */
 export interface MessageKey {
   name: string;
-  /** The rights, separated by spaces. */
+  /** Permissions of the key, separated by spaces. */
   may: string | null;
 }
 
-/** The handling of due times that were missed. */
+/** Misfire strategy: the action taken for due times that were missed. */
 export type Misfire = "DO_NOTHING" | "FIRE_ONCE_NOW" | "FIRE_ALL";
 
 export interface NamespaceLimits {
@@ -584,24 +584,37 @@ export interface NodeLeases {
   leases: Lease[];
 }
 
+/** The health of a node and its roles. */
+export interface NodeStatus {
+  node: string;
+  version: string;
+  /** The result of `/readyz`. */
+  ready: boolean;
+  /** A one-line summary of the cluster's health. */
+  cluster: string;
+  /** Problems of the node or its cluster. The list is empty if both are healthy. */
+  problems: string[];
+  roles: RoleStatus[];
+}
+
 /** The sizes and counters of the trace stores, summed over the reachable nodes. */
 export interface ObserveStatus {
   kept: StoreSize;
   /** Requests by protocol. */
   received: Record<string, ReceivedRequests>;
-  /** Spans stored since the start. */
+  /** Number of spans stored since the nodes started. */
   stored: number;
   /** Dropped spans by reason: `invalid`, `busy` and `disk`. */
   dropped: Record<string, number>;
-  /** Strings that were truncated. */
+  /** Number of strings that were truncated. */
   shortened: number;
   expired_segments: number;
-  /** Corrupt blocks. */
+  /** Number of corrupt blocks found. */
   damaged: number;
   services: Record<string, ServiceSize>;
   /** The counters that each application reports. */
   programs: Record<string, SpanCounts>;
-  /** Nodes with applications that buffer spans until a trace is requested. */
+  /** Number of nodes with applications that buffer spans until a trace is requested. */
   nodes_whose_programs_hold: number;
   /** The number of nodes that responded. */
   nodes: number;
@@ -636,7 +649,7 @@ export interface PortReport {
   fix: string | null;
 }
 
-/** The verdict on a port. */
+/** The security assessment of a port. */
 export type PortStatus = "loopback" | "protected" | "restricted" | "unencrypted" | "open";
 
 export interface ProxyList {
@@ -655,13 +668,13 @@ export interface ProxyLog {
 }
 
 export interface PushSwitch {
-  /** `open` or `closed`. */
+  /** State of the push switch: `open` or `closed`. */
   push: string;
   /** The clients that receive pushes although the switch is closed. Absent after a change. */
   open_to?: string[] | null;
 }
 
-/** The push of one version of a list. */
+/** The push of one version of an instance list to its subscribers. */
 export interface PushView {
   version: number | string;
   unix_ms: number;
@@ -675,6 +688,8 @@ export interface QueueOffset {
   broker: string;
   queue: number;
   offset: number;
+  /** The offset before the reset. Null if the group had none in this queue. */
+  previous: number | null;
 }
 
 /** The progress of a consumer group in one queue. */
@@ -714,7 +729,7 @@ export interface QuotaStatus {
   blocked: number;
   /** Token requests that could not be decided. */
   undecided: number;
-  /** Clients that were moved away from a failed token server. */
+  /** Number of clients that were redirected from a failed token server. */
   moved: number;
 }
 
@@ -747,15 +762,15 @@ export interface RaftGroup {
   learners: string[];
   /** The previous voters, during a membership change. */
   old_peers: string[];
-  /** Only the leader lists followers. */
+  /** Replication state of each follower. Empty unless this member is the leader. */
   followers: RaftFollower[];
   snapshot: RaftSnapshot;
   proposals_open: number;
   /** Whether the group is quiescent and sends no heartbeats. */
   silent: boolean;
-  /** The version of the log's commands. */
+  /** Command format version that the log uses. */
   version: number;
-  /** The newest version that this binary supports. */
+  /** Highest command format version that this binary supports. */
   program_version: number;
   time_ms: number;
   clock_ahead_s: number;
@@ -796,7 +811,7 @@ export interface ReceivedRequests {
 export interface RecordedCalls {
   app: string;
   program: string;
-  /** The steps of a timeline. */
+  /** The recorded calls, as timeline steps for replay. */
   calls: unknown[];
   /** Calls that were dropped because the buffer was full. */
   missed: number;
@@ -815,18 +830,18 @@ export interface RegistryKeyList {
 
 /** The current sizes of a node's registry, and its counters since the start. */
 export interface RegistryNode {
-  /** Clients that have registered something. */
+  /** Number of client connections that have at least one registration. */
   connections: number;
   /** Instances published by this node's clients. */
   publishers: number;
   subscribers: number;
-  /** This node's clients that watch a setting. */
+  /** Number of this node's clients that watch a configuration value. */
   watchers: number;
   /** Services with instances or subscribers. */
   services: number;
   /** Instances published by the clients of all nodes. */
   instances: number;
-  /** Copies of instances: one for each node that reports an instance. */
+  /** Number of instance copies. An instance has one copy per node that reports it. */
   copies: number;
   /** Tombstones of withdrawn instances. */
   withdrawn: number;
@@ -835,12 +850,12 @@ export interface RegistryNode {
   retries: number;
   /** Clients that have not acknowledged a push for more than 5 s. */
   slow_clients: number;
-  /** Instances that the shrink guard retains. */
+  /** Number of disconnected instances that the shrink guard keeps in the lists. */
   held: number;
-  /** Invalid settings and messages of other nodes. */
+  /** Number of invalid settings and invalid messages from other nodes. */
   malformed: number;
   pushes_stopped: boolean;
-  /** Whether the node has started to push lists. */
+  /** Whether the node has started to push instance lists to subscribers. */
   serving: boolean;
   /** Rejected registrations. */
   refused: number;
@@ -849,7 +864,7 @@ export interface RegistryNode {
 }
 
 export interface RegistryNodes {
-  /** The node that responds. */
+  /** Name of the node that served the request. */
   node: string;
   nodes: Record<string, { error: string } | RegistryNode>;
 }
@@ -860,20 +875,20 @@ export interface RegistryPeer {
   serving: boolean;
   synced: boolean;
   behind: number;
-  /** How far the peer's clock is ahead. */
+  /** Milliseconds by which the peer's clock is ahead of this node's. */
   ahead_ms: number;
 }
 
 export interface Release {
-  /** The releases of an item are numbered from 1. */
+  /** Release number. The releases of an item are numbered from 1. */
   number: number;
   revision: number;
-  /** The time of publication, in milliseconds since 1970. */
+  /** Time of publication, in milliseconds since the Unix epoch. */
   at_ms: number;
   md5: string;
   about: ReleaseMetadata;
   bytes: number;
-  /** Absent in lists. */
+  /** Content of the release. Omitted in list responses. */
   content?: string | null;
 }
 
@@ -895,9 +910,17 @@ export interface RepairedLog {
   error: string | null;
 }
 
-/** The response to a change that is numbered. */
+/** The response to a change that creates a new revision. */
 export interface Revision {
   revision: number;
+}
+
+export interface RoleStatus {
+  name: string;
+  /** State of the role: `running`, `starting` or `off`. */
+  state: string;
+  /** The addresses on which the role serves its clients. */
+  addresses: string[];
 }
 
 /** XXL-JOB's strategies for selecting an executor. */
@@ -950,7 +973,7 @@ export interface RunList {
 
 export interface RunLog {
   from: number;
-  /** The last line in `text`. The next page starts after it. */
+  /** Number of the last line in `text`. The next page starts after it. */
   to: number | null;
   text: string;
   state: RunState;
@@ -976,12 +999,12 @@ export interface Saga {
   recovers_ms: number | null;
   /** The number of recovery attempts. */
   tries: number;
-  /** The saga waits for recovery or for a decision. */
+  /** Whether the saga is waiting for recovery or for an operator's decision. */
   stuck: boolean;
   /** The message of the last failure. */
   trouble: string | null;
   retry: SagaRetry | null;
-  /** An archived saga must be reloaded before any other operation. */
+  /** Whether the saga is archived. An archived saga must be reloaded before any other operation. */
   is_archived: boolean;
 }
 
@@ -1003,12 +1026,12 @@ export interface SagaDetails {
   recovers_ms: number | null;
   /** The number of recovery attempts. */
   tries: number;
-  /** The saga waits for recovery or for a decision. */
+  /** Whether the saga is waiting for recovery or for an operator's decision. */
   stuck: boolean;
   /** The message of the last failure. */
   trouble: string | null;
   retry: SagaRetry | null;
-  /** An archived saga must be reloaded before any other operation. */
+  /** Whether the saga is archived. An archived saga must be reloaded before any other operation. */
   is_archived: boolean;
   variables: Record<string, unknown>;
   history: SagaStep[];
@@ -1026,9 +1049,9 @@ export interface SagaException {
   /** The superclasses, if they are known. */
   ancestors?: string[];
   message: string;
-  /** `Business`, `Connect`, `ConnectTimeout` or `ReadTimeout`. */
+  /** Kind of failure: `Business`, `Connect`, `ConnectTimeout` or `ReadTimeout`. */
   kind: string;
-  /** Present if the engine raised the exception, such as `Timeout`. */
+  /** Error code, such as `Timeout`. Present only if the saga engine raised the exception. */
   code?: string | null;
 }
 
@@ -1054,7 +1077,7 @@ export interface SagaMachine {
   states: number;
 }
 
-/** A failed call that the state's `Retry` repeats. */
+/** A failed call that is being retried under the state's `Retry` policy. */
 export interface SagaRetry {
   failures: number;
   /** The time of the next attempt. Null while an attempt is in progress. */
@@ -1098,7 +1121,7 @@ export interface SecurityReport {
 export interface SentMessage {
   id: string | null;
   queue: number;
-  /** -1 for a delayed message. */
+  /** Offset of the message in its queue, or -1 for a delayed message. */
   offset: number;
 }
 
@@ -1136,11 +1159,11 @@ export interface ServiceSize {
 }
 
 export interface ServiceView {
-  /** `dataId#@#instanceId#@#group`. */
+  /** Full service name: `dataId#@#instanceId#@#group`. */
   service: string;
-  /** Services are distributed over 256 slots. */
+  /** Slot of the service. Services are distributed over 256 slots. */
   slot: number;
-  /** The version of the newest list. */
+  /** Version of the service's newest instance list. */
   version: number | string;
   /** Instances published by the clients of all nodes. */
   instances: number;
@@ -1148,11 +1171,11 @@ export interface ServiceView {
   publishers: number;
   /** This node's subscribers. */
   subscribers: number;
-  /** This node's clients that watch the setting of this name. */
+  /** Number of this node's clients that watch the configuration value with this name. */
   watchers: number;
-  /** Instances that the shrink guard retains. */
+  /** Number of disconnected instances that the shrink guard keeps in the list. */
   held: number;
-  /** The time until the guard releases them. */
+  /** Time until the shrink guard releases the retained instances, in milliseconds. */
   guard_ms: number | null;
 }
 
@@ -1163,7 +1186,7 @@ export interface SnapshotRequested {
 export interface Span {
   span: string;
   depth: number;
-  /** The span's parent is missing. */
+  /** Whether the span's parent is missing from the trace. */
   orphan: boolean;
   service: string;
   name: string;
@@ -1205,7 +1228,7 @@ export interface SubscriberView {
   /** The scope of the subscription, or `config` for the watcher of a setting. */
   scope: string;
   cell: string;
-  /** The state of the newest list: `waiting`, `sent` or `acknowledged`. */
+  /** Push state of the newest instance list: `waiting`, `sent` or `acknowledged`. */
   state: string;
 }
 
@@ -1224,7 +1247,7 @@ export interface Topic {
   queues: number;
   /** The accepted message type. Empty if the topic accepts all types. */
   type: string;
-  /** 6: read and write; 4: read; 2: write. */
+  /** RocketMQ permission bits: 6 for read and write, 4 for read-only, 2 for write-only. */
   perm: number;
   /** The number of stored messages. */
   messages: number;
@@ -1330,7 +1353,7 @@ export interface UnreachableNode {
 export interface User {
   name: string;
   admin: boolean;
-  /** Null if the user has only grants. */
+  /** The user's role. Null if the user has only grants. */
   role: UserRole | null;
   grants: Grant[];
   /** The namespaces to which a viewer is limited. Empty if there is no limit. */
@@ -1357,9 +1380,9 @@ export interface Watcher {
   labels: Record<string, string>;
   /** The MD5 of the client's content. */
   md5: string;
-  /** The number of the release with that MD5. */
+  /** Number of the release whose content the client has. */
   release: number | null;
-  /** Whether the client has the content that is meant for it. */
+  /** Whether the client has the latest release that applies to it. */
   is_current: boolean;
   /** Whether the client belongs to the audience of the query. */
   gets_it: boolean | null;
@@ -1369,6 +1392,6 @@ export interface WatcherList {
   watchers: Watcher[];
   more: boolean;
   total: number | null;
-  /** The nodes whose clients are missing from the list. */
+  /** Unreachable nodes, whose clients are missing from the list. */
   silent: UnreachableNode[];
 }

@@ -61,7 +61,7 @@ async fn whoever_is_refused_is_told_why_and_counted() {
             listener,
             "Listening-Configs=a%02b%01".to_owned(),
             400,
-            "key 1: 2 parts",
+            "key 1 has 2 parts",
             "malformed",
         ),
         (

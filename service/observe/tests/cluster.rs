@@ -160,7 +160,7 @@ async fn a_node_that_hangs_is_waited_for_once() {
         let began = tokio::time::Instant::now();
         let answer = send(&node.operator(), "GET", "/observe/v1/status", "").await;
         let told = answer.headers()[STALE].to_str().unwrap();
-        assert!(told.ends_with(&format!("answer: 1: {why}")), "{told}");
+        assert!(told.ends_with(&format!("respond: 1: {why}")), "{told}");
         assert_eq!(began.elapsed(), Duration::from_millis(ms));
     }
 }

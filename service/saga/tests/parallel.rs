@@ -169,7 +169,7 @@ fn what_is_wrong_with_a_branch_is_said_where_it_stands() {
         (
             json!(null),
             json!({"C": task("c", json!({"Output": {"c": "$.[c"}}))}),
-            "/States/C/Output/c: expression",
+            "/States/C/Output/c: invalid expression",
         ),
         (
             json!(null),

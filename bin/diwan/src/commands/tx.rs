@@ -116,10 +116,8 @@ impl Run for Tx {
         let decide = |Xid { xid }, decision: &str, part: DecisionQuery| {
             let request = api.post(&["transactions", &xid, decision]).query(&part);
             request.print(|result: DecisionResult| {
-                format!(
-                    "Applied {decision} to transaction {xid}. Status: {}\n",
-                    result.status.cell()
-                )
+                let status = result.status.cell();
+                format!("The status of transaction {xid} is now {status}\n")
             })
         };
         let branch = |branch| DecisionQuery {

@@ -169,6 +169,11 @@ impl Fixture {
     }
 }
 
+fn is_unrouted(response: &Response) -> bool {
+    let is_unknown = response.body.is_empty() || response.text().contains("unknown route");
+    response.status == 405 || response.status == 404 && is_unknown
+}
+
 /// Fills in a route's path parameters, and adds the query that its handler needs.
 fn concrete_path(pattern: &str) -> String {
     let segments = pattern.split('/').map(|segment| match segment {
@@ -237,11 +242,9 @@ async fn http_routes_accept_exactly_the_listed_callers() {
             for caller in HTTP_CALLERS {
                 let response =
                     send_http(&client, method, &path, fixture.credentials(caller, &path)).await;
-                let is_unrouted =
-                    response.status == 405 || response.status == 404 && response.body.is_empty();
                 // Apollo reports a missing file without a body.
                 assert!(
-                    !is_unrouted || pattern.starts_with("/configfiles/"),
+                    !is_unrouted(&response) || pattern.starts_with("/configfiles/"),
                     "{row:?} is not served"
                 );
                 passed.extend((!is_rejected(&response)).then_some(caller));
@@ -263,9 +266,7 @@ async fn http_routes_accept_exactly_the_listed_callers() {
             for caller in ["admin", "exporter", "executor"] {
                 let response =
                     send_http(&client, method, &path, fixture.credentials(caller, &path)).await;
-                let is_unrouted =
-                    response.status == 405 || response.status == 404 && response.body.is_empty();
-                if !is_unrouted && !is_rejected(&response) {
+                if !is_unrouted(&response) && !is_rejected(&response) {
                     fixture.mismatches.push(format!(
                         "{} {method} {pattern} is served but not listed",
                         row.port

@@ -232,7 +232,7 @@ async fn a_leader_of_three_that_is_killed_takes_nothing_with_it() {
             Err(WorkError::Transaction(_)) => unknown += 1,
         }
     }
-    println!("{done} done, {undone} undone, of {unknown} nobody was told");
+    println!("{done} done, {undone} undone, {unknown} with an unknown outcome");
     assert!(done > 50 && undone > 10, "{done} {undone}");
 }
 

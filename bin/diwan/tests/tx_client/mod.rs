@@ -104,7 +104,7 @@ impl World {
             if let Some(place) = self.others.iter().position(leads) {
                 return &mut self.others[place];
             }
-            assert!(began.elapsed() < WAIT_TIMEOUT, "nobody leads");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "there is no leader");
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -203,7 +203,7 @@ impl TccAction for Change {
     }
 
     async fn commit(&self, _: &Branch, amount: Amount) -> Result<(), String> {
-        assert!(!self.0.panics.load(SeqCst), "as it was to");
+        assert!(!self.0.panics.load(SeqCst), "deliberate failure");
         while self.0.waits.load(SeqCst) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -397,7 +397,7 @@ async fn what_takes_too_long_or_panics_or_is_dropped_is_rolled_back() {
         async move {
             long.run(&client, async {
                 call.change("p".into(), 2).await?;
-                assert!(call.xid().await?.is_empty(), "as it was to");
+                assert!(call.xid().await?.is_empty(), "deliberate failure");
                 Ok::<_, WorkError>(())
             })
             .await
@@ -507,7 +507,7 @@ impl Shop {
 #[diwan::transactional(propagation = "requires_new")]
 async fn installed(count: usize) -> Result<String, WorkError> {
     if count > 1 {
-        return Err(WorkError::Other("as it was to".into()));
+        return Err(WorkError::Other("deliberate failure".into()));
     }
     Ok(current_xid().unwrap())
 }
@@ -527,7 +527,7 @@ async fn methods_are_transactions_and_the_process_has_a_client() {
     let (inner, names) = shop.order(Vec::new()).await.unwrap();
     assert_ne!([inner], *names);
     let failed = shop.order(vec!["x".into()]).await;
-    assert!(matches!(failed, Err(WorkError::Other(why)) if why == "as it was to"));
+    assert!(matches!(failed, Err(WorkError::Other(why)) if why == "deliberate failure"));
     world.until_empty().await;
 }
 
