@@ -124,7 +124,7 @@ fn answers_exceptions_and_mistakes_each_say_what_they_are() {
         ),
         (
             &["com.x.Shop:1.0", "order", r#"[{"$lnog": 1}]"#],
-            "argument 1: \"$lnog\" is unknown",
+            "argument 1: unknown marker \"$lnog\"",
         ),
     ] {
         let (code, _, err) = says(arguments);

@@ -111,7 +111,7 @@ fn a_cluster_grows_loses_a_node_and_gets_another() {
     assert!(code == 1 && out.contains("not connected"), "{out}");
     let again = first.done(&["cluster", "remove", &fourth.name()]);
     assert!(again.contains("is not a member of the cluster"), "{again}");
-    let (code, _, why) = first.diwan(&["cluster", "add", "nobody"]);
+    let (code, _, why) = first.diwan(&["cluster", "add", "host:port"]);
     assert!(code == 2 && why.contains("invalid peer ID"), "{code} {why}");
 
     // Without a majority, the status still reports which node is unreachable.

@@ -183,7 +183,7 @@ fn the_route_reference_is_current() {
 
 /// Returns the product's Rust source, with each continued string literal on one line.
 fn source() -> String {
-    let layers = ["app", "core", "node", "service", "storage"].map(|it| root().join(it));
+    let layers = ["app", "core", "node", "proxy", "service", "storage"].map(|it| root().join(it));
     let files = layers.iter().flat_map(|layer| files(layer, "rs"));
     let files = files.filter(|file| !file.iter().any(|part| part == Path::new("tests")));
     let text = String::from_iter(files.map(|file| fs::read_to_string(file).unwrap()));
