@@ -5,6 +5,7 @@
 //! their control characters, so that a client cannot control an operator's terminal.
 
 mod columns;
+mod diff;
 mod input;
 pub mod progress;
 mod table;
@@ -12,6 +13,7 @@ mod text;
 pub mod time;
 
 pub use columns::Cell;
+pub use diff::line_diff;
 pub use input::{InputError, confirm, password, read_exact_text, read_json, read_text};
 pub use table::table;
 pub use text::{CLEAR_SCREEN, plural, print_text, printable};

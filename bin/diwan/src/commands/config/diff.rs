@@ -1,16 +1,14 @@
 //! `diwan config diff`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
 use diwan_admin::config::ConfigItem;
-use diwan_terminal::{Cell as _, print_text, read_text};
+use diwan_terminal::{Cell as _, line_diff, print_text, read_text};
 use serde::Serialize;
 use serde_json::json;
-use similar::{Algorithm, DiffTag};
 
 use super::{namespace_items, path, qualify};
 use crate::Result;
@@ -75,7 +73,7 @@ impl Diff {
                     println!("{}", pair.name);
                 }
                 let text = |side: &Option<String>| side.clone().unwrap_or_default();
-                print_text(&difference(&text(&pair.old), &text(&pair.new)));
+                print_text(&line_diff(&text(&pair.old), &text(&pair.new)));
             }
         }
         Ok(crate::exit_code(differing.is_empty()))
@@ -121,45 +119,4 @@ fn two_namespaces(api: Api<'_>, one: &str, other: &str) -> Result<Vec<Pair>> {
         }
     }
     Ok(pairs)
-}
-
-/// Returns the removed and the added lines, each with its line number.
-fn difference(old: &str, new: &str) -> String {
-    let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
-    // After the deadline the result is still correct, but it may not be minimal.
-    let deadline = Some(std::time::Instant::now() + std::time::Duration::from_secs(2));
-    let mut text = String::new();
-    for change in similar::capture_diff_slices_deadline(Algorithm::Myers, &old, &new, deadline) {
-        if change.tag() == DiffTag::Equal {
-            continue;
-        }
-        for (sign, lines, range) in [
-            ('-', &old, change.old_range()),
-            ('+', &new, change.new_range()),
-        ] {
-            for index in range {
-                let _ = writeln!(text, "{sign}{:>5} {}", index + 1, lines[index]);
-            }
-        }
-    }
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_lines_that_differ_are_shown() {
-        assert_eq!(
-            difference("a\nb\nc", "a\nx\ny\nc"),
-            "-    2 b\n+    2 x\n+    3 y\n"
-        );
-        assert_eq!(
-            difference("a\nb\nc", "x\nb"),
-            "-    1 a\n+    1 x\n-    3 c\n"
-        );
-        assert_eq!(difference("a", "a"), "");
-        assert_eq!(difference("", "a\n"), "+    1 a\n");
-    }
 }
