@@ -99,7 +99,7 @@ enum Position {
     Open,
     /// Stop pushes; registration continues to work
     Close,
-    /// Print the current position
+    /// Print whether pushes are enabled
     Status,
 }
 
