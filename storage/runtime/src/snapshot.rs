@@ -32,6 +32,9 @@ pub(crate) fn path_of(directory: &Path, index: u64) -> PathBuf {
 
 /// Lists the snapshots in a group's directory, oldest first. Unless `keeps` is set, all but the
 /// newest are deleted.
+///
+/// An earlier snapshot with missing files is left out. Release 4bc2629 deleted snapshots in place,
+/// so a crash could leave part of one behind.
 pub(crate) fn find_all(directory: &Path, keeps: bool) -> Result<Vec<SnapshotMeta>, StartError> {
     let at = |error: io::Error| StartError::Snapshot {
         path: directory.to_owned(),
@@ -61,6 +64,9 @@ pub(crate) fn find_all(directory: &Path, keeps: bool) -> Result<Vec<SnapshotMeta
     let mut found = Vec::new();
     for index in &indexes[older..] {
         let path = path_of(directory, *index);
+        if indexes.last() != Some(index) && has_missing_files(&path) {
+            continue;
+        }
         let damaged = |what: String| StartError::Snapshot {
             path: path.clone(),
             what,
@@ -70,9 +76,26 @@ pub(crate) fn find_all(directory: &Path, keeps: bool) -> Result<Vec<SnapshotMeta
         found.push(meta.map_err(|error| damaged(error.to_string()))?);
     }
     for old in &indexes[..older] {
-        fs::remove_dir_all(path_of(directory, *old)).map_err(at)?;
+        remove(directory, *old).map_err(at)?;
     }
     Ok(found)
+}
+
+fn has_missing_files(path: &Path) -> bool {
+    match list_names(path) {
+        Ok(names) => names.iter().any(|name| !file_in(path, name).exists()),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    }
+}
+
+/// Fails if the snapshot at `index` exists but some of its files do not.
+pub(crate) fn check_complete(directory: &Path, index: u64) -> Result<(), StartError> {
+    let path = path_of(directory, index);
+    if path.exists() && has_missing_files(&path) {
+        let what = "some of its files are missing".to_owned();
+        return Err(StartError::Snapshot { path, what });
+    }
+    Ok(())
 }
 
 /// Opens the state file of a single-file snapshot.
@@ -537,7 +560,7 @@ pub(crate) fn finish(
             // that one, because it must never be missing.
             return fs::remove_dir_all(&temporary);
         }
-        fs::remove_dir_all(&path)?;
+        remove(directory, index)?;
     }
     fs::rename(&temporary, &path)?;
     File::open(directory)?.sync_all()
@@ -556,14 +579,26 @@ fn sync_folders(folder: &Path) -> io::Result<()> {
 
 /// Deletes the snapshots older than `index`, except those in `pinned`.
 pub(crate) fn remove_older(directory: &Path, index: u64, pinned: &[u64]) -> io::Result<()> {
-    for entry in fs::read_dir(directory)?.flatten() {
+    for entry in Vec::from_iter(fs::read_dir(directory)?.flatten()) {
         let name = entry.file_name().to_string_lossy().into_owned();
         let old = name
             .strip_prefix("snapshot-")
             .and_then(|index| index.parse::<u64>().ok());
-        if old.is_some_and(|old| old < index && !pinned.contains(&old)) {
-            fs::remove_dir_all(entry.path())?;
+        if let Some(old) = old.filter(|old| *old < index && !pinned.contains(old)) {
+            remove(directory, old)?;
         }
     }
     Ok(())
+}
+
+/// Deletes a snapshot. It first gets a temporary name, durably, so that a crash cannot leave part
+/// of it under a snapshot's name.
+fn remove(directory: &Path, index: u64) -> io::Result<()> {
+    let deleted = directory.join(format!("snapshot-{index:020}.deleted.tmp"));
+    if deleted.exists() {
+        fs::remove_dir_all(&deleted)?;
+    }
+    fs::rename(path_of(directory, index), &deleted)?;
+    File::open(directory)?.sync_all()?;
+    fs::remove_dir_all(deleted)
 }

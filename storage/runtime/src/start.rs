@@ -258,6 +258,11 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
         // Ignore snapshots from before the start of the log, because a member could not catch up
         // from them. The next snapshot deletes their files.
         older.retain(|meta| meta.last.index >= start.log.compacted.index);
+        // Members catch up from the snapshot at the start of the log. A later one would make them
+        // skip entries that the state refers to.
+        if group.keeps_entries {
+            snapshot::check_complete(&path, start.log.compacted.index)?;
+        }
         ready.push((group, start, path, older));
     }
     let bootstraps_with_majority = |(group, start, ..): &(GroupOptions, Start, _, _)| {

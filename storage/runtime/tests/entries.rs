@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -211,6 +211,52 @@ async fn a_new_member_catches_up_with_members_that_began_again() {
     for (number, index) in (56..).zip(&newest) {
         assert_eq!(read(&log, *index).await, number.to_string());
     }
+}
+
+#[tokio::test]
+async fn a_partly_deleted_snapshot_prevents_a_start_only_if_the_log_begins_with_it() {
+    let root = tempfile::tempdir().unwrap();
+    let ids = names("127.0.0.1", 1);
+    let nodes = [start(root.path(), &ids[0], &ids)];
+    for number in 0..60 {
+        commit(&nodes, 35, &number.to_string()).await;
+        if number % 10 == 9 {
+            snapshot(&nodes[0]).await;
+        }
+    }
+    // This entry makes the last truncation durable.
+    commit(&nodes, 35, "60").await;
+    let metrics = nodes[0].ask(|node| node.metrics()).await.unwrap();
+    let base = format!("{:020}", metrics.groups[0].status.compacted.index);
+    nodes[0].stop().await;
+    let data = root.path().join(ids[0].port().to_string());
+    let snapshots = data.join("groups").join(GROUP).read_dir().unwrap();
+    let mut snapshots = Vec::from_iter(snapshots.map(|entry| entry.unwrap().path()));
+    snapshots.sort();
+    let is_base = |path: &PathBuf| path.to_str().unwrap().ends_with(&base);
+    let base = snapshots.iter().position(is_base).unwrap();
+    let [first, second, third, _, ..] = &snapshots[base..] else {
+        panic!("{snapshots:?}");
+    };
+    std::fs::remove_file(second.join("list")).unwrap();
+    std::fs::remove_file(third.join("data")).unwrap();
+    std::fs::create_dir(first.with_file_name("snapshot-00000000000000000001")).unwrap();
+
+    let nodes = [start(root.path(), &ids[0], &ids)];
+    let newest = commit(&nodes, 35, "61").await;
+    let log = nodes[0].entries(GROUP).await.unwrap();
+    assert_eq!(read(&log, newest[0]).await, "27");
+    drop(log);
+    nodes[0].stop().await;
+
+    std::fs::remove_file(first.join("data")).unwrap();
+    let kept = GroupOptions {
+        keeps_entries: true,
+        ..group(GROUP, &ids)
+    };
+    let started = diwan_runtime::start(NodeOptions::new(ids[0].clone(), data), vec![kept]);
+    let error = started.map(drop).unwrap_err().to_string();
+    assert!(error.contains("some of its files are missing"), "{error}");
 }
 
 #[tokio::test]
