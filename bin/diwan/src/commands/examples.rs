@@ -43,6 +43,12 @@ fn every_command_and_argument_is_described_and_the_examples_parse() {
         for argument in command.get_arguments().filter(|it| !it.is_hide_set()) {
             assert!(argument.get_help().is_some(), "{path} {argument}");
         }
+        // clap copies the value of a global option to a parent's option with the same ID.
+        for own in command.get_arguments().filter(|it| !it.is_global_set()) {
+            let mut below = command.get_subcommands().flat_map(Command::get_arguments);
+            let is_clash = below.any(|it| it.is_global_set() && it.get_id() == own.get_id());
+            assert!(!is_clash, "{path} {own}");
+        }
         let help = command.get_after_help().map(ToString::to_string);
         let examples = parse_examples(&help.unwrap_or_default(), path);
         assert!(examples > 0 || path.matches(' ').count() > 1, "{path}");

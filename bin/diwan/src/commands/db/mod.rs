@@ -54,7 +54,7 @@ pub(super) struct Db {
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
     /// Address on which the proxy serves health, metrics and open transactions over HTTP
-    #[arg(long, value_name = "IP:PORT")]
+    #[arg(id = "admin_listen", long = "admin", value_name = "IP:PORT")]
     admin: Option<SocketAddr>,
 }
 
