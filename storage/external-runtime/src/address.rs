@@ -19,9 +19,9 @@ const SCHEMA_BYTES_MAX: usize = 48;
 /// Address of an external log store and of the prefix or schema that holds the logs. Passwords are
 /// omitted when it is displayed.
 ///
-/// *
-///   `etcd://[user:password@]host[:port][,host[:port]...][/prefix]`. For TLS, use `etcds://` with `?ca=FILE` and optionally `&cert=FILE&key=FILE`.
-///   The default port is 2379 and the default prefix is `diwan`.
+/// * `etcd://[user:password@]host[:port][,host[:port]...][/prefix]`. For TLS, use `etcds://` with
+///   `?ca=FILE` and optionally `&cert=FILE&key=FILE`. The default port is 2379 and the default
+///   prefix is `diwan`.
 /// * `postgres://` or `postgresql://`: a PostgreSQL connection URL with the additional parameters
 ///   `schema=` (default `diwan`), `sslmode=`, `sslrootcert=`, `sslcert=` and `sslkey=`. See
 ///   [`SslCheck`] for certificate verification.
