@@ -261,7 +261,7 @@ fn logs_move_from_etcd_to_postgres() {
     assert_eq!(node.end("-TERM").0, Some(0));
     let (code, out, err) = copy(&urls);
     assert!(
-        code == 0 && out.contains("system: up to command 1, 1 blocks"),
+        code == 0 && out.contains("system: copied up to command 1, 1 blocks"),
         "{out}{err}"
     );
     let node = Node::start(
@@ -469,7 +469,7 @@ fn a_full_etcd_loses_nothing() {
         let _ = put(leads, stored);
         let status = ["log", "status", "--admin", &nodes[leads].admin];
         let (code, out, err) = said(diwan().args(status).output().unwrap());
-        if code == 0 && out.contains("system: the external log store is full") {
+        if code == 0 && out.contains("system: the log store is full") {
             break;
         }
         let waited = began.elapsed();
