@@ -52,6 +52,7 @@ fn standing() -> impl Strategy<Value = Option<Standing>> {
         version,
         address: "a".into(),
         heard_ms,
+        monotonic_ms: serving_ms,
     });
     prop::option::weighted(0.9, standing)
 }

@@ -155,6 +155,9 @@ pub struct Standing {
     /// ago.
     #[prost(uint64, tag = "6")]
     pub heard_ms: u64,
+    /// The incarnation's monotonic clock, in milliseconds. Earlier releases do not send it.
+    #[prost(uint64, optional, tag = "7")]
+    pub monotonic_ms: Option<u64>,
 }
 
 /// A replication message from one node to another.

@@ -71,6 +71,8 @@ struct Truth {
     established: BTreeSet<Key>,
     /// The latest list of each client and service.
     views: BTreeMap<(usize, usize), BTreeSet<String>>,
+    /// For each instance, the times and nodes of its registrations. A violation reports them.
+    registrations: BTreeMap<Key, Vec<(Instant, usize)>>,
     broken: Option<String>,
 }
 
@@ -483,6 +485,8 @@ impl Client {
         if register {
             let mut truth = self.shared.truth();
             truth.living.insert(key.clone());
+            let registrations = truth.registrations.entry(key.clone()).or_default();
+            registrations.push((Instant::now(), self.at));
         }
         self.ask(connection, &request)
     }
@@ -567,9 +571,13 @@ impl Client {
         if let Some(missing) = missing
             && truth.broken.is_none()
         {
+            let registrations = truth.registrations[&(service, missing.clone())].iter();
+            let registrations: Vec<String> = registrations
+                .map(|(at, node)| format!("node {node} {:.1?} ago", at.elapsed()))
+                .collect();
             truth.broken = Some(format!(
                 "client {} on node {} received a list of service {service} without the live \
-                 instance {missing}: {list:?}, version {version}",
+                 instance {missing}, registered at {registrations:?}: {list:?}, version {version}",
                 self.number, self.at
             ));
         }

@@ -11,6 +11,7 @@ mod instance;
 mod nodes;
 mod origin;
 mod own;
+mod peer_clock;
 mod push;
 mod registry;
 mod service;

@@ -15,6 +15,7 @@ use super::ids::{RegistId, ServiceName};
 use super::instance::{self, Copy, Data, Edition, Owner};
 use super::origin::{OWN, Origin, OriginId};
 use super::own::OwnChange;
+use super::peer_clock::PeerClock;
 use super::registry::{Registry, Timer};
 use super::service::ServiceId;
 
@@ -45,6 +46,7 @@ pub(super) struct Node {
     /// Last time at which this node had all of the node's changes. Initially the time at which the
     /// node was added.
     heard_all: Duration,
+    clock: PeerClock,
 }
 
 /// Table of the service names in one message, to which its changes refer by index.
@@ -143,6 +145,7 @@ impl Registry {
             version: self.version.0,
             address: self.address.clone(),
             heard_ms: passed(self.heard_all(now)),
+            monotonic_ms: Some(passed(Duration::ZERO)),
         }
     }
 
@@ -160,6 +163,7 @@ impl Registry {
                 || node.next_beat <= now.monotonic;
             if due && !node.awaiting && node.not_before <= now.monotonic {
                 node.awaiting = true;
+                node.clock.request_sent(now.monotonic);
                 messages.push((name.clone(), self.message(node, &standing, now)));
             }
         }
@@ -347,7 +351,11 @@ impl Registry {
 
     /// Processes a node's response to a replication message.
     pub fn answered(&mut self, node: &str, answer: NodesAnswer, now: Now) {
-        self.met(node, &answer.standing.unwrap_or_default(), now);
+        let standing = answer.standing.unwrap_or_default();
+        if let Some(node) = self.nodes.get_mut(node) {
+            node.clock.response_received(&standing);
+        }
+        self.met(node, &standing, now);
         let mut owed = BTreeSet::new();
         for wanted in &answer.wanted {
             let origin = wanted.origin.as_ref();
@@ -377,7 +385,8 @@ impl Registry {
             node.serving = Some(serving);
             node.address.clone_from(&standing.address);
             let heard = Duration::from_millis(standing.heard_ms);
-            node.heard_by_it = now.monotonic.saturating_sub(heard);
+            let written = node.clock.written_at(standing, now.monotonic);
+            node.heard_by_it = written.unwrap_or_default().saturating_sub(heard);
             let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
             node.ahead_ms = signed(standing.unix_ms) - signed(now.unix_ms);
         }
@@ -410,9 +419,11 @@ impl Registry {
         self.met(&from.node, &standing, now);
         let forget_before = now.monotonic.saturating_sub(self.config.forget);
         let origin = self.origins.find_or_add(from, now.monotonic, forget_before);
+        let sender = self.nodes.get(&*from.node);
+        let written = sender.and_then(|node| node.clock.written_at(&standing, now.monotonic));
         let known = self.origins.get_mut(origin);
         known.heard = now.monotonic;
-        known.met = Some(now.monotonic);
+        known.met = known.met.max(written.or(Some(now.monotonic)));
         if std::mem::take(&mut known.expired) {
             known.forget();
         }
@@ -424,9 +435,10 @@ impl Registry {
             let known = self.origins.get_mut(origin);
             known.stream = known.stream.max(message.up_to);
             if let Some(node) = self.nodes.get_mut(&*from.node)
+                && let Some(written) = written
                 && !message.more
             {
-                node.heard_all = now.monotonic;
+                node.heard_all = node.heard_all.max(written);
             }
         }
         for slot in &message.slots {

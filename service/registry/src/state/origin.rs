@@ -24,7 +24,7 @@ pub(super) struct Origin {
     /// Last known time at which any node had contact with the origin. Its instances are removed
     /// when this is older than the lease.
     pub(super) heard: Duration,
-    /// Last time at which this node received a message directly from the origin.
+    /// Time at which the origin wrote the latest message that this node received directly.
     pub(super) met: Option<Duration>,
     /// Whether the origin's lease has expired. It stays expired until it contacts this node
     /// directly.

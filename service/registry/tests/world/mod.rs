@@ -63,6 +63,8 @@ struct Client {
 
 enum Way {
     Ask(NodesMessage),
+    /// A request that has timed out, but that TCP delivers once the link is restored.
+    Late(NodesMessage),
     Answer(NodesAnswer),
     Silence,
 }
@@ -264,10 +266,11 @@ impl World {
             return;
         }
         if faults.partitions && !self.cut.is_empty() {
-            // End the partition and allow time to recover.
-            self.cut.clear();
-            self.tell(None, "all ways are open");
-            self.quiet_until = self.now_ms + 12_000;
+            // Links recover at different times, because each has its own retransmission timer.
+            self.cut.retain(|_| self.random.chance(1, 3));
+            self.tell(None, &format!("still cut: {:?}", self.cut));
+            let pause = if self.cut.is_empty() { 12_000 } else { 700 };
+            self.quiet_until = self.now_ms + pause;
             return;
         }
         match self.random.below(600) {
@@ -490,8 +493,29 @@ impl World {
             } = letter;
             let at = self.now(to);
             match way {
+                Way::Late(_) if self.cut.contains(&(from, to)) => self.letters.push(Letter {
+                    at: now + 1 + self.random.below(300),
+                    from,
+                    to,
+                    epoch,
+                    way,
+                }),
+                Way::Late(message) => {
+                    if let Some(registry) = &mut self.nodes[to].registry {
+                        registry.received(message, at);
+                    }
+                }
                 Way::Ask(message) => {
                     let cut = self.cut.contains(&(from, to));
+                    if cut && self.random.chance(1, 2) {
+                        self.letters.push(Letter {
+                            at: now,
+                            from,
+                            to,
+                            epoch,
+                            way: Way::Late(message.clone()),
+                        });
+                    }
                     let answer = match &mut self.nodes[to].registry {
                         Some(registry) if !cut => Some(registry.received(message, at)),
                         _ => None,

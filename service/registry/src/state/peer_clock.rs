@@ -1,0 +1,56 @@
+//! Conversion of another node's monotonic time to this node's.
+//!
+//! The arrival time of a message does not tell how current it is: after a partition, TCP delivers
+//! requests that timed out long ago.
+
+use std::time::Duration;
+
+use diwan_registry_wire::nodes::Standing;
+
+/// The relation between this node's monotonic clock and another node's, from the last round trip.
+#[derive(Debug, Default)]
+pub(super) struct PeerClock {
+    /// Time at which the latest request was sent to the node.
+    requested: Duration,
+    sample: Option<Sample>,
+}
+
+/// When the clock of the incarnation `epoch` read `remote`, this node's read at least `local`.
+#[derive(Debug)]
+struct Sample {
+    epoch: u64,
+    local: Duration,
+    remote: Duration,
+}
+
+impl PeerClock {
+    /// Records that a request is sent to the node.
+    pub(super) fn request_sent(&mut self, now: Duration) {
+        self.requested = now;
+    }
+
+    /// Records the response to the latest request.
+    pub(super) fn response_received(&mut self, status: &Standing) {
+        let reading = status.life.as_ref().zip(status.monotonic_ms);
+        self.sample = reading.map(|(life, remote_ms)| Sample {
+            epoch: life.epoch,
+            local: self.requested,
+            remote: Duration::from_millis(remote_ms),
+        });
+    }
+
+    /// Returns the earliest local time at which the node can have written `status`. Returns `None`
+    /// if that incarnation has not responded yet.
+    pub(super) fn written_at(&self, status: &Standing, now: Duration) -> Option<Duration> {
+        let Some(remote_ms) = status.monotonic_ms else {
+            // Earlier releases do not send their monotonic time.
+            return Some(now);
+        };
+        let epoch = status.life.as_ref()?.epoch;
+        let sample = self.sample.as_ref().filter(|it| it.epoch == epoch)?;
+        let sum = sample
+            .local
+            .saturating_add(Duration::from_millis(remote_ms));
+        Some(sum.saturating_sub(sample.remote).min(now))
+    }
+}
