@@ -220,6 +220,24 @@ fn files_may_have_a_byte_order_mark_and_a_syntax_error_is_located_once() {
 }
 
 #[test]
+fn a_configuration_keeps_its_byte_order_mark_and_a_syntax_error_names_the_file() {
+    let (root, node) = start();
+    for (name, content) in [
+        ("A.JSON", "\u{feff}{\"a\": 1}\r\n"),
+        ("A.YAML", "\u{feff}# comment\r\na: 1\r\n"),
+        ("A.TOML", "\u{feff}a = 1\r\n"),
+        ("A.XML", "\u{feff}<a/>\r\n"),
+    ] {
+        node.done(&["config", "put", name, &write(&root, name, content)]);
+        assert_eq!(node.diwan(&["config", "get", name]).1, content);
+    }
+    let file = write(&root, "broken", "{\n  ]");
+    let (code, _, err) = node.diwan(&["config", "put", "A.JSON", &file]);
+    assert!(code == 1 && err.contains(&file), "{err}");
+    assert_eq!(err.matches("line 2, column 3").count(), 1, "{err}");
+}
+
+#[test]
 fn certificates_may_have_a_byte_order_mark() {
     let root = tempfile::tempdir().unwrap();
     let run = |arguments: &str| {

@@ -25,11 +25,13 @@ pub struct FormError {
 }
 
 /// Validates JSON, YAML, TOML or XML content. Content of any other format is always accepted.
+/// A leading byte order mark is ignored.
 ///
 /// # Errors
 ///
 /// Returns the position and description of the first syntax error.
 pub fn check(kind: &str, content: &str) -> Result<(), FormError> {
+    let content = content.strip_prefix('\u{feff}').unwrap_or(content);
     let wrong = |line: usize, column: usize, why: String| FormError {
         kind: kind.to_owned(),
         line,
@@ -169,6 +171,8 @@ mod tests {
             assert_eq!(check(kind, good), Ok(()));
             let error = check(kind, bad).unwrap_err();
             assert_eq!((error.line, error.column), (line, column), "{error}");
+            assert_eq!(check(kind, &format!("\u{feff}{good}")), Ok(()));
+            assert_eq!(check(kind, &format!("\u{feff}{bad}")), Err(error));
         }
         assert_eq!(check("properties", "{"), Ok(()));
         assert!(check("json", &"[".repeat(100_000)).is_err());

@@ -319,7 +319,8 @@ impl Put {
         let is_new = namespace != "public" && others.fetch::<ConfigItemList>()?.items.is_empty();
         api.put(&path(&name))
             .json(&release)
-            .print(|change| written(api, done, &name, change))?;
+            .print(|change| written(api, done, &name, change))
+            .map_err(|error| format!("publishing {}: {error}", self.file.display()))?;
         if is_new {
             eprintln!("note: this is the first configuration in namespace {namespace}");
         }
