@@ -152,7 +152,9 @@ impl Listeners for RolePorts {
                 self.taken().insert(key);
                 Ok(())
             }
-            result => result.map_err(RoleError::io(format!("{what} at {addr} ({key})"))),
+            result => result.map_err(RoleError::io(format!(
+                "{what} cannot listen on {addr} ({key})"
+            ))),
         }
     }
 

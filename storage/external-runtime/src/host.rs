@@ -557,7 +557,7 @@ impl Hosted {
     }
 
     fn leadership(&self, inner: &mut Inner, leadership: Leadership) {
-        tracing::info!(log = self.name, ?leadership, "leadership");
+        tracing::info!(log = self.name, ?leadership, "leadership changed");
         let event = match leadership {
             Leadership::Start { epoch } => {
                 let time = inner.machine.time();

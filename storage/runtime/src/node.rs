@@ -486,7 +486,7 @@ impl Node {
         match event {
             Event::Role { role, term, leader } => {
                 let name = leader.as_ref().map(PeerId::to_string);
-                tracing::info!(group = hosted.name, node = %self.id, ?role, term, leader = name, "role");
+                tracing::info!(group = hosted.name, node = %self.id, ?role, term, leader = name, "Raft role changed");
                 if role != Role::Leader {
                     hosted.leading_at = None;
                     if let Some(epoch) = hosted.scribe.end() {

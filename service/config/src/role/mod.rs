@@ -183,9 +183,10 @@ impl Config {
             ("config.nacos", self.nacos, nacos),
             ("config.apollo", self.apollo, apollo.map(drop)),
         ] {
-            node.ports.served("configurations", (key, addr), listens)?;
+            node.ports
+                .served("configuration service", (key, addr), listens)?;
         }
-        tracing::info!(nacos = %self.nacos, apollo = %self.apollo, "configurations");
+        tracing::info!(nacos = %self.nacos, apollo = %self.apollo, "configuration service listening");
         Ok(configuration)
     }
 }

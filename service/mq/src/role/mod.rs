@@ -290,7 +290,7 @@ impl Queue {
         for (port, listens) in table.ports().into_iter().zip(listens.into_iter().flatten()) {
             node.ports.served("message queue", port, listens)?;
         }
-        tracing::info!(name_server = %table.name_server, broker = %table.broker, grpc = %table.grpc, "message queue");
+        tracing::info!(name_server = %table.name_server, broker = %table.broker, grpc = %table.grpc, "message queue listening");
         Ok(())
     }
 }

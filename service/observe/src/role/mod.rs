@@ -171,7 +171,7 @@ impl Config {
             ),
         ];
         for (key, addr, listens) in ports {
-            node.ports.served("traces", (key, addr), listens)?;
+            node.ports.served("trace store", (key, addr), listens)?;
         }
         if node.ports.requires_tls("observe.otlp_http") {
             // The node's own exporter has no TLS, so it gets a separate port on loopback.
@@ -182,7 +182,7 @@ impl Config {
         } else if !node.ports.is_in_use("observe.otlp_http") {
             node.traces.connect(self.otlp_http);
         }
-        tracing::info!(otlp_grpc = %self.otlp_grpc, otlp_http = %self.otlp_http, zipkin = %self.zipkin, jaeger = %self.jaeger, lookout = %self.lookout, "traces");
+        tracing::info!(otlp_grpc = %self.otlp_grpc, otlp_http = %self.otlp_http, zipkin = %self.zipkin, jaeger = %self.jaeger, lookout = %self.lookout, "trace store listening");
         Ok(observe)
     }
 }

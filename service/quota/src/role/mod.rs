@@ -147,9 +147,9 @@ impl Config {
             ("quota.listen", self.listen, tokens),
             ("quota.commands", self.commands, commands.await),
         ] {
-            node.ports.served("shared limits", (key, addr), listens)?;
+            node.ports.served("token server", (key, addr), listens)?;
         }
-        tracing::info!(tokens = %self.listen, commands = %self.commands, "shared limits");
+        tracing::info!(tokens = %self.listen, commands = %self.commands, "token server listening");
         Ok(quota)
     }
 }

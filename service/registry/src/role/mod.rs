@@ -258,10 +258,9 @@ impl Config {
         }
         for (key, addr, router) in ports {
             let served = node.serve_http(key, addr, router).await;
-            node.ports
-                .served("registry over HTTP", (key, addr), served)?;
+            node.ports.served("registry", (key, addr), served)?;
         }
-        tracing::info!(%listen, http = %table.session_http, "registry");
+        tracing::info!(%listen, http = %table.session_http, "registry listening");
         Ok(http)
     }
 }

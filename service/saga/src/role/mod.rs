@@ -210,7 +210,7 @@ impl Config {
         served.map_err(RoleError::io(format!(
             "saga API at {addr} (change saga.listen, or disable sagas with --no-saga)"
         )))?;
-        tracing::info!(listen = %addr, "sagas");
+        tracing::info!(listen = %addr, "saga engine listening");
         Ok(RunningSagas {
             hosts,
             participants,

@@ -139,7 +139,7 @@ impl Config {
             .await;
         let listens = listens.map(drop);
         node.ports
-            .served("executors", ("job.listen", addr), listens)?;
+            .served("job scheduler", ("job.listen", addr), listens)?;
         tracing::info!(%addr, "job scheduler listening");
         Ok(jobs)
     }

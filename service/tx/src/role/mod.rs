@@ -171,7 +171,7 @@ impl Config {
         let console = coordinator.clone().console(login).layer(questions);
         let served = node.serve_http("tx.http", http, console).await;
         node.ports
-            .served("coordinator over HTTP", ("tx.http", http), served)?;
+            .served("transaction coordinator", ("tx.http", http), served)?;
         tracing::info!(%listen, %http, "transaction coordinator listening");
         Ok(coordinator)
     }
