@@ -27,6 +27,13 @@ fn brief_schedules_hold() {
 }
 
 #[test]
+fn timers_fire_in_a_log_that_started_on_a_clock_that_was_ahead() {
+    for report in [run_briefly(587_840_622), run(587_840_622, false)] {
+        assert!(report.violation.is_none(), "{report}");
+    }
+}
+
+#[test]
 fn a_clock_that_is_set_back_neither_skips_nor_repeats_a_run() {
     for report in [
         run_briefly(9_388),

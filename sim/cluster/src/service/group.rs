@@ -149,6 +149,15 @@ impl<S: Replicated> Group<S> {
         self.log.last().map_or(LogTime(0), |entry| entry.time)
     }
 
+    /// Returns the current log time of the leader. It is ahead of the simulated time if the log
+    /// started on a node whose clock was ahead.
+    pub(super) fn leader_time(&mut self, now_us: u64) -> LogTime {
+        match self.clock.clone() {
+            Some(mut clock) => clock.stamp(now_us, self.wall_us(now_us)).time,
+            None => self.now(),
+        }
+    }
+
     /// Returns the current leader, if any.
     pub fn leader(&self) -> Option<usize> {
         self.leader

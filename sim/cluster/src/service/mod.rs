@@ -323,10 +323,11 @@ impl<P: Script> Simulation<P> {
     /// Proposes a tick if a timer of the service is due.
     fn tick(&mut self, script: &mut P) {
         let due = self.group.shared().map(|state| state.lock().due());
+        let now_us = self.now_us.max(self.group.leader_time(self.now_us).0);
         match due {
             // No timer is pending, and no more commands can arrive.
             Some(None) if !self.is_faulty() && self.events.is_empty() => return,
-            Some(Some(due)) if due.0 <= self.now_us => self.submit(script, P::Service::tick()),
+            Some(Some(due)) if due.0 <= now_us => self.submit(script, P::Service::tick()),
             _ => {}
         }
         self.after(SECOND_US / 20, Event::Tick);
