@@ -38,7 +38,12 @@ fn displace_history(world: &mut World) {
 
 /// A job with two shards and the child `report`.
 fn sharded() -> World {
+    sharded_at(Scheduler::version())
+}
+
+fn sharded_at(version: u32) -> World {
     let mut world = World::new(Misfire::DoNothing);
+    world.version = version;
     for address in ["http://a", "http://b"] {
         let (app, address) = (String::new(), address.into());
         world.apply(Command::Register { app, address }).unwrap();
@@ -66,6 +71,23 @@ fn a_child_runs_however_many_runs_end_between_the_shards() {
     assert_eq!(child_runs(&world), 0);
     world.succeed(first + 1);
     assert_eq!(child_runs(&world), 1);
+}
+
+#[test]
+fn a_child_runs_if_its_parent_started_before_the_log_was_upgraded() {
+    for succeeds_before in [false, true] {
+        let mut world = sharded_at(1);
+        let first = trigger(&mut world, "poll", None);
+        if !succeeds_before {
+            world.version = Scheduler::version();
+        }
+        world.succeed(first);
+        world.version = Scheduler::version();
+        displace_history(&mut world);
+        assert_eq!(child_runs(&world), 0);
+        world.succeed(first + 1);
+        assert_eq!(child_runs(&world), 1);
+    }
 }
 
 #[test]

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use diwan_service_host::{Context, Output};
 use serde::{Deserialize, Serialize};
 
+use super::scheduler::VERSION_3;
 use super::{Command, Job, LATE_MS, Misfire, Reason, RunState, Scheduler};
 
 /// A larger step forward means that there was no leader for a while, or that the clock was set.
@@ -36,6 +37,9 @@ pub(super) struct Correction {
 impl Scheduler {
     /// Takes the time from an entry. `reported_ms` is the time in a `Time` command.
     pub(super) fn update_clock(&mut self, at: Context, reported_ms: Option<u64>) {
+        if self.head.version < VERSION_3 && at.version >= VERSION_3 {
+            self.adopt_firings();
+        }
         let head = &mut self.head;
         let is_new_leader = head.epoch != at.epoch;
         (head.epoch, head.version) = (at.epoch, at.version);

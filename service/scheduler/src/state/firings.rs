@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::Run;
+use super::{Run, RunState, Scheduler};
 
 /// Firings by the ID of their first run. Each is kept while one of its runs is in memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,5 +48,31 @@ impl Firings {
             firing.succeeded_shards.insert(run.shard)
                 && firing.succeeded_shards.len() == run.shards as usize
         })
+    }
+}
+
+impl Scheduler {
+    /// Starts to track the unfinished firings from before version 3, when the log reaches it. Even a
+    /// new log has such firings, because it starts at version 1.
+    pub(super) fn adopt_firings(&mut self) {
+        let mut ids = BTreeMap::new();
+        for run in self.runs.values() {
+            // Only a run that can still succeed has a `spec`.
+            if run.spec.as_ref().is_some_and(|it| !it.children.is_empty()) {
+                ids.entry((run.job, run.due_ms)).or_insert(run.id);
+            }
+        }
+        if ids.is_empty() {
+            return;
+        }
+        for run in Arc::make_mut(&mut self.runs).values_mut() {
+            if let (None, Some(&id)) = (run.firing, ids.get(&(run.job, run.due_ms))) {
+                Arc::make_mut(run).firing = Some(id);
+                self.head.firings.add(run);
+                if run.state == RunState::Succeeded {
+                    self.head.firings.succeed(id, run);
+                }
+            }
+        }
     }
 }
