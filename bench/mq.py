@@ -17,7 +17,7 @@ import tempfile
 import time
 from typing import Any
 
-from node import HERE, ROOT, TARGET, free_port, in_own_network, node_command, until_listening
+from node import HERE, ROOT, TARGET, free_port, in_own_network, listens, node_command
 
 CLIENT = os.path.join(ROOT, "interop", "rocketmq", "run")
 Record = dict[str, Any]
@@ -37,7 +37,8 @@ class Server:
         )
 
     def ready(self) -> None:
-        until_listening(self.broker)
+        if not listens(self.broker, self.process, 300):
+            raise RuntimeError(f"{self.name} has not started")
         # RocketMQ's broker registers at the name server once it listens.
         time.sleep(5)
 
@@ -76,7 +77,7 @@ def diwan(work: str) -> Server:
 
 
 def rocketmq(work: str, mode: str) -> Server:
-    names, broker = free_port(), free_port(1)
+    names, broker = free_port(), free_port(1, -2)
     program = [f"{HERE}/rocketmq-server/run.sh", mode]
     return Server(f"rocketmq-{mode}", program, names, broker, NAMES=str(names), BROKER=str(broker), RUN=f"{work}/{mode}")
 
@@ -118,6 +119,7 @@ def main() -> None:
         print("native, one node:", own.native(), flush=True)
         print("with consumers:", own.native("--consume", "--rate", "20000", "--batch", "8"), flush=True)
         print("filled:", own.native("--fill", str(args.fill), "--queues", "1000", "--batch", "256"), flush=True)
+        print(json.dumps({"case": "filled", "server": own.name, "rss_mb": resident_mb(own.process.pid)}), flush=True)
         own.kill()
         own.start()
         print("started again:", own.native("--until-served"), flush=True)

@@ -92,6 +92,23 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is dropping samples: {{ $labels.reason }}"
+      - alert: DiwanQueueTierFailing
+        expr: diwan_mq_tier_failing > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot move the queue's segments to mq.tier, so its disk is filling"
+      - alert: DiwanQueueSealingFailing
+        expr: diwan_mq_sealing_failing > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write the queue's segment files, so its log and memory are growing"
+      - alert: DiwanQueueSegmentUnreadable
+        expr: increase(diwan_mq_segment_errors_total[5m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot read queued messages because a segment is {{ $labels.kind }}"
       - alert: DiwanSeriesNearLimit
         expr: diwan_metrics_series / diwan_metrics_series_max > 0.9
         for: 5m

@@ -15,6 +15,7 @@ use diwan_archive::Archive;
 use diwan_backup::{Head, Source};
 use diwan_runtime::NodeHandle;
 use hyper::body::{Bytes, Frame};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::admin::stopped;
@@ -66,8 +67,8 @@ impl Backups {
             );
             return ApiError::with_status(StatusCode::CONFLICT, why).into_response();
         }
-        let groups = self.node.ask(|node| node.groups()).await;
-        let Some(groups) = groups else {
+        let groups = self.node.ask_each(|node| node.groups()).await;
+        let Some(groups) = groups.map(|threads| threads.concat()) else {
             return stopped().into_response();
         };
         if self.is_running.swap(true, Relaxed) {
@@ -80,6 +81,7 @@ impl Backups {
         } else {
             Ok(Vec::new())
         };
+        let pace = Pace::new(self.node.clone());
         let marker = self.data.join(COMPLETED_FILE);
         let (tell, mut pieces) = mpsc::channel(WAITING_MAX);
         let thread = std::thread::Builder::new().name("backup".to_owned());
@@ -102,7 +104,7 @@ impl Backups {
                 };
                 let pieces = Pieces {
                     out: tell.clone(),
-                    pace: Pace::new(source.node.clone()),
+                    pace,
                 };
                 let out = BufWriter::with_capacity(1 << 20, pieces);
                 diwan_backup::write(&source, out)
@@ -169,6 +171,7 @@ fn traces(data: &std::path::Path) -> io::Result<Vec<(String, PathBuf)>> {
 
 /// Throttles a backup while the node is serving clients.
 struct Pace {
+    runtime: Handle,
     node: NodeHandle,
     looked: Instant,
     entries: u64,
@@ -178,6 +181,7 @@ struct Pace {
 impl Pace {
     fn new(node: NodeHandle) -> Self {
         Self {
+            runtime: Handle::current(),
             node,
             looked: Instant::now(),
             entries: u64::MAX,
@@ -188,13 +192,11 @@ impl Pace {
     /// Sleeps in proportion to `bytes` if the node is busy.
     fn keep(&mut self, bytes: usize) {
         if self.looked.elapsed() >= LOOK_EVERY {
-            let (tell, told) = std::sync::mpsc::channel();
-            self.node.run(move |node| {
-                let groups = node.metrics().groups;
-                let _ = tell.send(groups.iter().map(|group| group.status.applied).sum());
-            });
             // A node that has stopped is not busy.
-            let entries = told.recv().unwrap_or(self.entries);
+            let metrics = self.runtime.block_on(self.node.metrics());
+            let entries = metrics.map_or(self.entries, |node| {
+                node.groups.iter().map(|group| group.status.applied).sum()
+            });
             self.is_busy = entries.saturating_sub(self.entries) >= BUSY_ENTRIES;
             (self.looked, self.entries) = (Instant::now(), entries);
         }

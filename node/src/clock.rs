@@ -12,7 +12,7 @@ use diwan_admin::server::{Call, Reply};
 use diwan_log::provider::{ClockLimits, ClockState};
 use diwan_metrics::Readings;
 use diwan_raft::PeerId;
-use diwan_runtime::{Node, NodeClock, NodeHandle, ServiceReply};
+use diwan_runtime::{LogClock, Node, NodeClock, NodeHandle, ServiceReply};
 use tokio::sync::oneshot;
 
 use super::admin::{Admin, stopped};
@@ -32,7 +32,13 @@ pub(crate) fn new(settings: &Clock) -> NodeClock {
     })
 }
 
-pub(crate) fn status(node: &Node) -> ClockStatus {
+/// Returns the status of the clock, or `None` if the node has stopped.
+pub(crate) async fn status(node: &NodeHandle) -> Option<ClockStatus> {
+    let logs = node.log_clocks().await?;
+    node.ask(|node| describe(node, logs)).await
+}
+
+fn describe(node: &Node, logs: Vec<LogClock>) -> ClockStatus {
     let (name, reading) = (node.id(), node.clock().read());
     let seconds = reading.error_us.unsigned_abs() / 1_000_000;
     let direction = if reading.error_us > 0 {
@@ -60,8 +66,7 @@ pub(crate) fn status(node: &Node) -> ClockStatus {
             )),
         ),
     };
-    let logs = node.log_clocks().into_iter();
-    let logs = logs.filter(|log| log.future_ms.is_some());
+    let logs = logs.into_iter().filter(|log| log.future_ms.is_some());
     let future_logs: Vec<String> = logs.map(|log| log.log).collect();
     let future_problem = (!future_logs.is_empty()).then(|| {
         format!(
@@ -130,7 +135,7 @@ fn repair_here(
     log: String,
     done: impl FnOnce(Result<(), String>) + Send + 'static,
 ) {
-    node.run(move |node| {
+    node.of(&log).run(move |node| {
         node.repair_clock(&log, |result| {
             done(result.map(drop).map_err(|error| error.to_string()));
         });
@@ -154,12 +159,7 @@ async fn repair_at_leader(node: &NodeHandle, log: &str, peers: &[PeerId]) -> Res
 }
 
 pub(crate) async fn show(admin: Admin, _: Call) -> Reply<ClockStatus> {
-    admin
-        .node
-        .ask(|node| status(node))
-        .await
-        .map(Json)
-        .ok_or_else(stopped)
+    status(&admin.node).await.map(Json).ok_or_else(stopped)
 }
 
 pub(crate) async fn confirm(admin: Admin, _: Call) -> Reply<ClockConfirmation> {
@@ -172,10 +172,9 @@ pub(crate) async fn confirm(admin: Admin, _: Call) -> Reply<ClockConfirmation> {
 }
 
 pub(crate) async fn repair(admin: Admin, _: Call) -> Result<Response, ApiError> {
-    let known = admin
-        .node
-        .ask(|node| (node.log_clocks(), node.clock().peer_errors_us()));
-    let (clocks, peers) = known.await.ok_or_else(stopped)?;
+    let clocks = admin.node.log_clocks().await.ok_or_else(stopped)?;
+    let peers = admin.node.ask(|node| node.clock().peer_errors_us());
+    let peers = peers.await.ok_or_else(stopped)?;
     let peers = peers.iter().filter_map(|(name, _)| name.parse().ok());
     let peers: Vec<PeerId> = peers.collect();
     let mut logs = Vec::new();

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ impl Cluster for NodeCluster {
     fn members(&self, log: &'static str) -> Task<'_, Vec<String>> {
         Box::pin(async move {
             self.0
+                .of(log)
                 .ask(move |node| node.members(log))
                 .await
                 .unwrap_or_default()
@@ -32,26 +34,26 @@ impl Cluster for NodeCluster {
 
     fn all_members(&self) -> Task<'_, Vec<String>> {
         Box::pin(async {
-            let members = self.0.ask(|node| {
-                let groups = node.metrics().groups.into_iter().map(|group| group.name);
-                let logs = all_logs().map(str::to_owned).chain(groups);
-                logs.flat_map(|log| node.members(&log))
-                    .collect::<BTreeSet<String>>()
+            let members = self.0.ask_each(|node| {
+                let logs = all_logs().map(str::to_owned).chain(node.groups());
+                Vec::from_iter(logs.flat_map(|log| node.members(&log)))
             });
-            Vec::from_iter(members.await.unwrap_or_default())
+            Vec::from_iter(BTreeSet::from_iter(
+                members.await.unwrap_or_default().concat(),
+            ))
         })
     }
 
     fn proposer(&self, group: &'static str) -> Arc<dyn Proposer> {
         Arc::new(GroupLog {
-            node: self.0.clone(),
+            node: self.0.of(group),
             group,
         })
     }
 
     fn barrier(&self, group: &'static str) -> Arc<dyn Barrier> {
         Arc::new(GroupLog {
-            node: self.0.clone(),
+            node: self.0.of(group),
             group,
         })
     }
@@ -79,7 +81,7 @@ impl Cluster for NodeCluster {
 
     fn entries(&self, log: &'static str) -> Task<'_, Option<Arc<dyn RetainedEntries>>> {
         Box::pin(async move {
-            let (node, entries) = (self.0.clone(), self.0.entries(log).await?);
+            let (node, entries) = (self.0.of(log), self.0.entries(log).await?);
             Some(Arc::new(LogEntries { node, log, entries }) as _)
         })
     }
@@ -114,8 +116,27 @@ impl RetainedEntries for LogEntries {
         })
     }
 
+    fn durable_index(&self) -> Task<'static, u64> {
+        let (node, log) = (self.node.clone(), self.log);
+        Box::pin(async move {
+            let status = node.ask(move |node| node.status(log)).await;
+            status.flatten().map_or(0, |status| status.stable)
+        })
+    }
+
     fn disk_bytes(&self, range: Range<u64>) -> u64 {
         self.entries.disk_bytes(range)
+    }
+
+    fn attachments(&self) -> &Path {
+        self.entries.attachments()
+    }
+
+    fn is_being_copied(&self) -> Task<'static, bool> {
+        let (node, log) = (self.node.clone(), self.log);
+        Box::pin(
+            async move { node.ask(move |node| node.is_being_copied(log)).await != Some(false) },
+        )
     }
 }
 

@@ -164,9 +164,9 @@ async fn serve(
     let taken = ports::yield_taken(&mut settings);
     summary.add_ports(&settings);
     for role in &settings.off_by_engine {
-        tracing::info!(
+        tracing::warn!(
             role,
-            "role disabled: it retains log entries, which an external log store does not support"
+            "role disabled: it needs its log on local disk, but the logs are in an external store. Run it in a separate cluster (see docs/mq-storage.md), or disable it explicitly to silence this warning"
         );
     }
     for (key, needs) in &settings.kept_local {
@@ -408,6 +408,7 @@ fn start_node(
     }
     let mut options = NodeOptions::new(settings.node, settings.data);
     options.members_only = members_only;
+    options.entries_thread = true;
     options.listen = settings.listen;
     options.clock = clock;
     options.token = settings.security.token;

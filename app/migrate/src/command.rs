@@ -8,7 +8,8 @@ use diwan_admin_client::{Address, AddressError};
 use diwan_terminal::read_text;
 
 use crate::open_api::{Credentials, Server};
-use crate::{Error, apollo, nacos};
+use crate::rocketmq::RocketMqArguments;
+use crate::{Error, apollo, nacos, rocketmq};
 
 /// The arguments of `diwan migrate`.
 #[derive(Args)]
@@ -23,6 +24,8 @@ enum Source {
     Nacos(NacosArguments),
     /// Import the zip file that Apollo's portal exports, and existing access keys
     Apollo(ApolloArguments),
+    /// Copy the topics, groups and ACLs of a running RocketMQ, or show what its brokers still hold
+    Rocketmq(RocketMqArguments),
 }
 
 #[derive(Args)]
@@ -147,6 +150,7 @@ impl Migrate {
         match self.source {
             Source::Nacos(arguments) => nacos::run(&arguments).await,
             Source::Apollo(arguments) => apollo::run(&arguments).await,
+            Source::Rocketmq(arguments) => rocketmq::run(&arguments).await,
         }
     }
 }

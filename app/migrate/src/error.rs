@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use diwan_mq_client::MqError;
+
 /// The reason why a migration, or one of its requests, has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -34,11 +36,30 @@ pub enum Error {
     Export(PathBuf, crate::apollo::ExportError),
     #[error(transparent)]
     Admin(#[from] diwan_admin_client::Error),
+    #[error(transparent)]
+    Unconnected(MqError),
+    #[error("request {code} to {address} failed: {error}")]
+    Broker {
+        address: String,
+        code: i32,
+        error: MqError,
+    },
+    #[error("the name server {0} has no RocketMQ broker")]
+    NoBrokers(String),
+    #[error("the name server {1} has no master for the broker {0}")]
+    NoMaster(String, String),
+    #[error("both sides have a broker named {0}: change mq.broker_name")]
+    SameBrokerName(String),
+    #[error("nothing was copied: {}: {}", .0.display(), .1)]
+    AclFile(PathBuf, crate::rocketmq::AclFileError),
 }
 
 impl Error {
     /// Returns true if only the object of the request is affected, and other requests may succeed.
     pub(crate) fn concerns_one_object(&self) -> bool {
-        matches!(self, Self::Rejected { .. } | Self::ConcurrentChange)
+        match self {
+            Self::Broker { error, .. } => matches!(error, MqError::Refused { .. }),
+            other => matches!(other, Self::Rejected { .. } | Self::ConcurrentChange),
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Fuzz target of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
+//! Fuzz targets of this crate, run on seeds by the test suite and by cargo-fuzz from `fuzz/`.
 
 use crate::apollo::{read_access_keys, read_export};
 
@@ -27,4 +27,21 @@ pub fn seeds() -> Vec<Vec<u8>> {
         br#"{"name":"c","appId":"a","isPublic":true}"#.to_vec(),
         b"AppId\tSecret\nshop\tsecret\n".to_vec(),
     ]
+}
+
+/// Reads `data` as an ACL file of RocketMQ, as a list of its ACLs, and as a name server's messages.
+pub fn fuzz_rocketmq(data: &[u8]) {
+    crate::rocketmq::fuzz_acl(data);
+    diwan_rocketmq::name_server::fuzz(data);
+}
+
+/// Returns typical inputs of [`fuzz_rocketmq`] as fuzz seeds.
+pub fn rocketmq_seeds() -> Vec<Vec<u8>> {
+    let file =
+        "accounts:\n- accessKey: a\n  secretKey: b\n  defaultTopicPerm: PUB\n  topicPerms: [t=SUB]";
+    let acls = r#"[{"subject":"User:a","policies":[{"policyType":"Custom","entries":[
+        {"resource":"Topic:o*","actions":["Pub"],"sourceIps":[],"decision":"Allow"}]}]}]"#;
+    let mut seeds = diwan_rocketmq::name_server::seeds();
+    seeds.extend([file.into(), acls.into()]);
+    seeds
 }

@@ -21,6 +21,8 @@ pub(crate) enum State {
     OnlyOnTarget,
     /// The object cannot be copied.
     Failed(String),
+    /// The target has no equivalent of this part of the object. It does not count as a difference.
+    Omitted(String),
 }
 
 impl State {
@@ -82,6 +84,7 @@ impl Finding {
             (State::DeletedOnTarget, _) => "deleted on the target; --overwrite restores it",
             (State::OnlyOnTarget, _) => "only on the target",
             (State::Failed(reason), _) => &format!("not copied: {reason}"),
+            (State::Omitted(what), _) => &format!("left out: {what}"),
         };
         format!("{} {}: {state}", self.kind, self.name)
     }
@@ -148,17 +151,25 @@ impl Report {
 
     /// Prints the final comparison. Returns whether the target has everything that the source has.
     pub(crate) fn conclude(&mut self, differences: Vec<Finding>) -> bool {
-        let mut count = 0;
+        let (mut count, mut has_omissions) = (0, false);
         for finding in differences {
-            count += usize::from(finding.state != State::OnlyOnTarget);
+            let is_omitted = matches!(finding.state, State::Omitted(_));
+            has_omissions |= is_omitted;
+            count += usize::from(finding.state != State::OnlyOnTarget && !is_omitted);
             // The failure of the write has already explained this difference.
-            let is_same = |it: &Finding| (it.kind, &it.name) == (finding.kind, &finding.name);
+            let is_same = |it: &Finding| {
+                (it.kind, &it.name) == (finding.kind, &finding.name)
+                    && !matches!(it.state, State::Omitted(_))
+            };
             if !self.lasting.iter().any(is_same) {
                 self.print(finding);
             }
         }
         let changes = plural(self.changes, "change");
         self.note(&match count {
+            0 if has_omissions => {
+                format!("Made {changes}. The target has everything that was not left out.")
+            }
             0 => format!("Made {changes}. The target has everything that the source has."),
             _ => format!("Made {changes}. Found {}.", plural(count, "difference")),
         });

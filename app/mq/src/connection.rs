@@ -5,11 +5,8 @@ use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf as _, Bytes, BytesMut};
 use diwan_rocketmq::{Command, Decoded, Form, decode};
-use ring::hmac::{HMAC_SHA1_FOR_LEGACY_USE_ONLY, Key, sign};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -81,28 +78,11 @@ impl Connection {
         self.frames.is_closed() || lock(&self.tasks).iter().any(JoinHandle::is_finished)
     }
 
-    /// Signs a request with the access key. The signature covers all field values, ordered by name,
-    /// and the body.
-    fn sign(&self, command: &mut Command, body: &[u8]) {
-        let Some(access) = &self.access else {
-            return;
-        };
-        command.fields.add("AccessKey", &access.key);
-        let mut fields: Vec<(&str, &str)> = command.fields.iter().collect();
-        fields.sort_unstable();
-        let mut content: Vec<u8> = fields.iter().flat_map(|(_, value)| value.bytes()).collect();
-        content.extend_from_slice(body);
-        let key = Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, access.secret.as_bytes());
-        command
-            .fields
-            .add("Signature", STANDARD.encode(sign(&key, &content)));
-    }
-
     fn write(&self, mut command: Command, body: &[u8]) -> Result<(), MqError> {
         command.version = VERSION;
         command.form = Form::Binary;
-        if !command.is_response() {
-            self.sign(&mut command, body);
+        if let Some(access) = self.access.as_ref().filter(|_| !command.is_response()) {
+            command.sign(&access.key, &access.secret, body);
         }
         let mut frame = Vec::new();
         command.write(body, &mut frame);

@@ -30,6 +30,7 @@
 
 #![warn(missing_docs)]
 
+mod admin;
 mod client;
 mod connection;
 mod consumer;
@@ -39,6 +40,7 @@ mod message;
 mod options;
 mod producer;
 
+pub use admin::AdminConnection;
 pub use consumer::{Consumer, Refused};
 pub use error::MqError;
 pub use message::{Message, ReceivedMessage};

@@ -315,7 +315,11 @@ fn an_alert_fires_survives_a_restart_and_is_resolved() {
         server.until_firing("p0 has 2 errors")["activeAt"],
         alert["activeAt"]
     );
-    mock.state().page = "errors{part=\"p0\"} 2\n".to_owned();
+    // As in Prometheus, a series gets a stale marker only if this process has scraped it.
+    let page = mock.state().page.replace("} 2", "} 3");
+    mock.state().page = page;
+    server.until_firing("p0 has 3 errors");
+    mock.state().page = "errors{part=\"p0\"} 3\n".to_owned();
     mock.until_message("/robot", "[RESOLVED:299] Errors");
     server.until_series("shop:errors", 1);
     server.done("metrics rules delete shop");

@@ -261,7 +261,7 @@ fn bad_requests_are_answered_in_the_protocols_own_codes() {
         ),
         (send, without("b"), b"x", response::INVALID_PARAMETER),
         (send, with("e", "x"), b"x", response::INVALID_PARAMETER),
-        (send, with("e", "9"), b"x", response::INVALID_PARAMETER),
+        (send, with("e", "16384"), b"x", response::INVALID_PARAMETER),
         (send, with("b", "a b"), b"x", response::INVALID_PARAMETER),
         (send, SEND.to_vec(), b"", response::MESSAGE_ILLEGAL),
         (send, SEND.to_vec(), &large, response::MESSAGE_ILLEGAL),
@@ -527,11 +527,13 @@ fn a_rust_program_sends_transacts_and_consumes() {
     runtime.block_on(async {
         let options = MqOptions::new([queue.names.clone()]);
         let message = |text: &str| diwan::mq::Message::new("orders", text.to_owned()).key(text);
+        // On a busy machine, a check can arrive before the test finishes its own transaction.
         let producer =
             Producer::with_checks("shop", options.clone(), async |message| {
                 match &message.body[..] {
                     b"forgotten" => Decision::Commit,
-                    _ => Decision::Rollback,
+                    b"never" => Decision::Rollback,
+                    _ => Decision::Unknown,
                 }
             });
         let producer = producer.await.unwrap();

@@ -57,29 +57,28 @@ fn only_a_retry_by_the_same_producer_with_the_same_properties_is_deduplicated() 
 }
 
 #[test]
-fn an_sql92_subscription_is_rejected_and_leaves_the_offset_unchanged() {
-    let (_root, _queue, mut client) = with_orders();
+fn an_invalid_filter_is_rejected_and_counted_and_leaves_the_offset_unchanged() {
+    let (_root, queue, mut client) = with_orders();
     send(&mut client, &[], b"order");
-    let subscription = json!({"topic": "orders", "subString": "a > 2", "expressionType": "SQL92"});
+    let deep = "(".repeat(20_000);
+    let too_deep = [("expressionType", "SQL92"), ("subscription", &deep)];
+    let subscription =
+        json!({"topic": "orders", "subString": "a LIKE 'x'", "expressionType": "SQL92"});
     let group = json!({"groupName": "billing", "subscriptionDataSet": [subscription]});
     let heartbeat = json!({"clientID": "c", "consumerDataSet": [group]}).to_string();
     let check = json!({ "subscriptionData": subscription }).to_string();
     let commits = with(&pull("0", "0"), &[("sysFlag", "1"), ("commitOffset", "1")]);
     let pop = [
         ("expType", "SQL92"),
-        ("exp", "a > 2"),
+        ("exp", "a LIKE 'x'"),
         ("invisibleTime", "1000"),
     ];
     for (code, fields, body) in [
         (code::CHECK_CLIENT_CONFIG, Vec::new(), &*check),
-        (
-            code::PULL_MESSAGE,
-            with(&commits, &[("expressionType", "SQL92")]),
-            "",
-        ),
+        (code::PULL_MESSAGE, with(&commits, &too_deep), ""),
         (
             code::LITE_PULL_MESSAGE,
-            with(&commits, &[("expressionType", "SQL92")]),
+            with(&commits, &[("expressionType", "CLASS")]),
             "",
         ),
         (code::POP_MESSAGE, with(&commits, &pop), ""),
@@ -88,7 +87,7 @@ fn an_sql92_subscription_is_rejected_and_leaves_the_offset_unchanged() {
         (code::PULL_MESSAGE, commits.clone(), ""),
         (
             code::PULL_MESSAGE,
-            with(&commits, &[("subscription", "a > 2")]),
+            with(&commits, &[("subscription", "a LIKE 'x'")]),
             "",
         ),
     ] {
@@ -100,6 +99,8 @@ fn an_sql92_subscription_is_rejected_and_leaves_the_offset_unchanged() {
         );
         assert_eq!(rejected.fields.get("nextBeginOffset"), None);
     }
+    let (_, metrics) = queue.node.http("GET /metrics", "");
+    assert!(metrics.contains("diwan_mq_invalid_filters_total 7\n"));
     assert_eq!(committed(&mut client, "0").as_deref(), Some("0"));
 }
 

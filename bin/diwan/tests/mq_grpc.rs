@@ -21,9 +21,9 @@ use tokio::time::timeout;
 
 use crate::mq::{start, start_with};
 
-type Client = SendRequest<Full<Bytes>>;
+pub type Client = SendRequest<Full<Bytes>>;
 
-async fn connect(address: &str) -> Client {
+pub async fn connect(address: &str) -> Client {
     let stream = TcpStream::connect(address).await.unwrap();
     let (client, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream))
         .await
@@ -32,14 +32,14 @@ async fn connect(address: &str) -> Client {
     client
 }
 
-fn frame(message: &[u8]) -> Vec<u8> {
+pub fn frame(message: &[u8]) -> Vec<u8> {
     let length = (message.len() as u32).to_be_bytes();
     [&[0][..], &length, message].concat()
 }
 
 /// Returns the gRPC status of a call and the RocketMQ status code of its first message. Every
 /// response type starts with a status.
-async fn call(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, i32) {
+pub async fn call(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, i32) {
     let (status, first) = ask(client, method, body).await;
     let first = first.map(|first| StatusResponse::decode(first).unwrap());
     (status, first.map_or(0, |first| first.status.unwrap().code))
@@ -47,6 +47,12 @@ async fn call(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, i32) {
 
 /// Returns the gRPC status of a call and its first message.
 async fn ask(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, Option<Bytes>) {
+    let (status, messages) = stream(client, method, body).await;
+    (status, messages.into_iter().next())
+}
+
+/// Returns the gRPC status of a call and all of its messages.
+pub async fn stream(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, Vec<Bytes>) {
     let path = if method.starts_with('/') {
         method.to_owned()
     } else {
@@ -63,12 +69,12 @@ async fn ask(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, Option<B
     let body = body.unwrap();
     let trailers = body.trailers().unwrap();
     let status = trailers["grpc-status"].to_str().unwrap().parse().unwrap();
-    let bytes = body.to_bytes();
-    let first = bytes.get(1..5).map(|length| {
+    let (mut bytes, mut messages) = (body.to_bytes(), Vec::new());
+    while let Some(length) = bytes.get(1..5) {
         let length = u32::from_be_bytes(length.try_into().unwrap()) as usize;
-        bytes.slice(5..5 + length)
-    });
-    (status, first)
+        messages.push(bytes.split_to(5 + length).slice(5..));
+    }
+    (status, messages)
 }
 
 fn resource(name: &str) -> Option<Resource> {
@@ -78,7 +84,7 @@ fn resource(name: &str) -> Option<Resource> {
     })
 }
 
-fn message(topic: &str, id: &str, body: Vec<u8>) -> Message {
+pub fn message(topic: &str, id: &str, body: Vec<u8>) -> Message {
     Message {
         topic: resource(topic),
         system_properties: Some(SystemProperties {
@@ -95,7 +101,7 @@ fn send(topic: &str, id: &str, body: Vec<u8>) -> Vec<u8> {
     SendMessageRequest { messages }.encode_to_vec()
 }
 
-fn receive(group: &str, topic: &str, hide_ms: u64) -> Vec<u8> {
+pub fn receive(group: &str, topic: &str, hide_ms: u64) -> Vec<u8> {
     let queue = MessageQueue {
         topic: resource(topic),
         ..MessageQueue::default()
@@ -243,7 +249,7 @@ fn bad_calls_are_answered_in_the_protocols_own_codes() {
 }
 
 #[test]
-fn filters_other_than_tags_are_rejected() {
+fn invalid_filters_are_rejected() {
     let root = tempfile::tempdir().unwrap();
     let queue = start(root.path());
     queue.mq(&["send", "orders", "order 17"]);
@@ -255,7 +261,7 @@ fn filters_other_than_tags_are_rejected() {
         for kind in [FilterType::Sql.into(), 99] {
             let filter = Some(FilterExpression {
                 r#type: kind,
-                expression: "a > 2".to_owned(),
+                expression: "a >".to_owned(),
             });
             let mut request = ReceiveMessageRequest::decode(&*plain).unwrap();
             request.filter_expression = filter.clone();

@@ -79,6 +79,7 @@ pub struct Connection {
     in_flight: Cell<usize>,
     close: RefCell<Option<CloseReason>>,
     may_end_any_time: Cell<bool>,
+    pub(crate) resets_on_crash: Cell<bool>,
     paused: Cell<bool>,
     /// Whether the socket and the unread bytes are the connection's entire state, so that it can be
     /// transferred.
@@ -114,6 +115,7 @@ impl Connection {
             in_flight: Cell::new(0),
             close: RefCell::new(None),
             may_end_any_time: Cell::new(false),
+            resets_on_crash: Cell::new(false),
             paused: Cell::new(false),
             releasable: Cell::new(true),
             releasing: Cell::new(false),
@@ -180,6 +182,13 @@ impl Connection {
 
     pub(crate) fn may_end_any_time(&self) -> bool {
         self.may_end_any_time.get()
+    }
+
+    /// Makes the kernel reset the connection if this process is killed. By default the peer would
+    /// see an orderly close, after which some clients keep waiting for their pending responses.
+    pub fn set_reset_on_crash(&self) {
+        self.resets_on_crash.set(true);
+        self.wake();
     }
 
     /// Returns true if the in-flight limits allow another request.

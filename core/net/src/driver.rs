@@ -33,6 +33,8 @@ pub(crate) struct Driver {
     inbox: Inbox,
     memory: Option<FrameMemory>,
     peer_closed: bool,
+    /// Whether the socket is currently set to reset the connection when it is closed.
+    resets: bool,
     frame_began: Option<Instant>,
     write_blocked: Option<Instant>,
     timer: Option<Pin<Box<Sleep>>>,
@@ -61,6 +63,7 @@ impl Driver {
             session,
             inbox: Inbox::default(),
             peer_closed: false,
+            resets: false,
             frame_began: None,
             write_blocked: None,
             timer: None,
@@ -353,6 +356,13 @@ impl Future for Driver {
         this.connection.turn_begins(cx.waker(), now);
         let outcome = this.turn(cx, now);
         this.connection.turn_ends();
+        // Only a crash resets the connection. A regular close must deliver the last writes.
+        let resets = outcome.is_pending() && this.connection.resets_on_crash.get();
+        if resets != this.resets {
+            this.resets = resets;
+            // Setting the option fails only if the connection is already broken.
+            let _ = this.stream.set_reset_on_close(resets);
+        }
         if let Poll::Ready(reason) = &outcome {
             this.ended(reason);
         }

@@ -52,7 +52,8 @@ pub enum WithoutTls {
     Alert,
     /// Close the connection without sending anything.
     Close,
-    /// Serve the client in plaintext.
+    /// Serve the client in plaintext. Its first request may arrive at any time within the idle
+    /// timeout.
     Serve,
 }
 

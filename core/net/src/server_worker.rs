@@ -184,8 +184,9 @@ impl ServerWorker {
                     tokio::task::spawn_local(write_answers(connection.clone(), answers));
                 }
                 let limits = &self.options.limits;
-                // A transferred connection may stay idle for the normal idle timeout.
-                let within = if was_open {
+                // A transferred connection may stay idle for the normal idle timeout. So may a
+                // plaintext client of a port with optional TLS, which has no handshake to send.
+                let within = if was_open || self.options.without_tls == WithoutTls::Serve {
                     limits.idle_timeout
                 } else {
                     self.options.handshake_timeout
@@ -236,6 +237,10 @@ impl ServerWorker {
             // TCP health checks disconnect without sending anything.
             if matches!(peeked, Ok(Ok(0))) {
                 return Err(CloseReason::Peer);
+            }
+            // A TLS client never waits before its handshake, so an idle client uses plaintext.
+            if peeked.is_err() && self.options.without_tls == WithoutTls::Serve {
+                return Ok(Stream::Plain(stream));
             }
             // A handshake begins with a record of type 22.
             if matches!(peeked, Ok(Ok(1))) && first != [22] {

@@ -2,9 +2,10 @@
 //! Tests of TLS and mutual TLS with generated certificates.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use diwan_net::bolt::{Client, ClientOptions, SessionOptions};
-use diwan_net::{ClientTls, Server, ServerOptions, ServerTls};
+use diwan_net::{ClientTls, Server, ServerOptions, ServerTls, WithoutTls};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
 use crate::support;
@@ -148,4 +149,20 @@ fn unusable_files_are_named() {
         error.ends_with("empty.pem: the file contains no certificate"),
         "{error}"
     );
+}
+
+#[tokio::test]
+async fn a_plaintext_client_may_be_idle_before_its_first_request_if_tls_is_optional() {
+    let (chain, key) = Authority::new("idle-plaintext").sign("localhost");
+    let handshake_timeout = Duration::from_millis(20);
+    let options = ServerOptions {
+        tls: Some(ServerTls::from_files(&chain, &key, None).unwrap()),
+        without_tls: WithoutTls::Serve,
+        handshake_timeout,
+        ..ServerOptions::default()
+    };
+    let server = support::server(options, SessionOptions::default());
+    let mut raw = Raw::connect(server.local_addr()).await;
+    tokio::time::sleep(10 * handshake_timeout).await;
+    assert!(raw.is_alive().await);
 }

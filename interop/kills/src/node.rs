@@ -127,6 +127,17 @@ impl Node {
         group.is_ok_and(|group| group.contains("\"role\":\"leader\""))
     }
 
+    /// Returns the value of one of the node's metrics without labels, or 0 if it is not available.
+    pub fn metric(&self, name: &str) -> u64 {
+        let metrics =
+            Connection::open(&self.admin).and_then(|mut it| it.ask("GET /metrics", "", ""));
+        let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
+        metrics
+            .ok()
+            .and_then(|it| it.lines().find_map(value))
+            .unwrap_or(0)
+    }
+
     /// Kills the node with SIGKILL and waits for it to exit.
     pub fn kill(&mut self) {
         self.process.signal(Signal::KILL);

@@ -156,7 +156,7 @@ async fn metrics_text(admin: &Admin, format: Format) -> Result<String, ApiError>
     crate::login::read_metrics(&readings);
     admin.transport.read_metrics(&readings);
     admin.pages.read(&readings);
-    if let Some(status) = admin.node.ask(|node| clock::status(node)).await {
+    if let Some(status) = clock::status(&admin.node).await {
         clock::read_metrics(&status, &readings);
     }
     if let Some(logs) = admin.external_logs().await {

@@ -202,10 +202,7 @@ pub(crate) fn router(admin: Admin) -> Router {
 
 impl Admin {
     async fn metrics(&self) -> Result<NodeMetrics, ApiError> {
-        self.node
-            .ask(|node| node.metrics())
-            .await
-            .ok_or_else(stopped)
+        self.node.metrics().await.ok_or_else(stopped)
     }
 
     async fn cluster_status(&self) -> ClusterStatus {

@@ -112,7 +112,11 @@ pub(super) async fn operate(admin: Admin, call: Call) -> Result<Response, ApiErr
     };
     let member: PeerId = member.parse().map_err(ApiError::invalid)?;
     let name = group.to_owned();
-    let status = admin.node.ask(move |node| node.status(&name)).await;
+    let status = admin
+        .node
+        .of(group)
+        .ask(move |node| node.status(&name))
+        .await;
     let status = status.flatten().ok_or_else(|| no_group(group))?;
     if !status.configuration.contains(&member) {
         return Err(ApiError::invalid(format!(
@@ -150,7 +154,7 @@ fn rejection(code: i32, error: String, leader: Option<String>) -> Response {
 async fn execute(admin: &Admin, group: &str, operation: Operation) -> Result<Response, ApiError> {
     let (sender, result) = oneshot::channel();
     let name = group.to_owned();
-    admin.node.run(move |node| {
+    admin.node.of(group).run(move |node| {
         let message = operation.message(&name, node.id());
         let leader = node
             .status(&name)

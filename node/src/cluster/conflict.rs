@@ -125,7 +125,7 @@ async fn probe_all(
 
 /// Restarts each group that cannot work, with the voters that respond and share this node's history.
 pub(crate) async fn recover(node: &NodeHandle) -> Option<MembershipResult> {
-    let groups = node.ask(|node| node.metrics()).await?.groups;
+    let groups = node.metrics().await?.groups;
     let voters = groups.iter().flat_map(|it| &it.status.configuration.peers);
     let voters: BTreeSet<String> = voters.map(PeerId::to_string).collect();
     let responses = probe_all(node, &voters).await;

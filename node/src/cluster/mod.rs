@@ -164,18 +164,23 @@ fn answer(
 ) {
     let LeaderRequest { group, operation } = question;
     if group.is_empty() {
-        return node.run(move |node| {
-            let metrics = node.metrics();
+        let node = node.clone();
+        tokio::spawn(async move {
+            let (Some(metrics), Some(clock)) = (node.metrics().await, clock::status(&node).await)
+            else {
+                return;
+            };
             let mut disks = std::iter::once(metrics.disk).chain(metrics.entries_disk);
             let disk_full = disks.any(|disk| disk.wal.full);
             let answer = json!(NodeReport {
-                name: node.id().to_string(),
+                name: metrics.id.to_string(),
                 disk_full,
-                clock_problems: clock::status(node).problems,
+                clock_problems: clock.problems,
                 histories: conflict::History::of_groups(&metrics.groups)
             });
             say(LeaderResponse { code: 0, answer });
         });
+        return;
     }
     let operation = match operation {
         None => Operation::Peers { alive: true },
@@ -184,7 +189,7 @@ fn answer(
             Err(why) => return say(LeaderResponse::refused(ErrorCode::Invalid, why)),
         },
     };
-    node.run(move |node| {
+    node.of(&group).run(move |node| {
         let message = operation.message(&group, node.id());
         let metrics = node.metrics();
         let status = metrics.groups.iter().find(|one| one.name == group);
@@ -243,7 +248,8 @@ async fn once(
     timeout: Duration,
 ) -> Result<LeaderResponse, String> {
     let name = question.group.clone();
-    let leader = node.ask(move |node| node.status(&name)?.leader).await;
+    let host = node.of(&name);
+    let leader = host.ask(move |node| node.status(&name)?.leader).await;
     let leader = leader.flatten().ok_or(NO_LEADER)?;
     let said = at(node, &leader, question, timeout).await;
     said.map_err(|why| format!("leader {leader}: {why}"))
@@ -331,7 +337,7 @@ async fn at(
 /// Returns the groups whose voters this node knows, each with its voters, and the names of the
 /// remaining groups.
 async fn groups(node: &NodeHandle) -> (Vec<(String, Vec<String>)>, Vec<String>) {
-    let metrics = node.ask(|node| node.metrics()).await;
+    let metrics = node.metrics().await;
     let (mut known, mut unknown) = (Vec::new(), Vec::new());
     for group in metrics.into_iter().flat_map(|metrics| metrics.groups) {
         match &group.status.configuration.peers[..] {

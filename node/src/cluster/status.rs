@@ -170,7 +170,7 @@ pub(crate) async fn status(node: &NodeHandle, system_group: &str) -> ClusterStat
     let least = least.min();
     let mut verdict = verdict(least, all_work, &members);
     let mut cluster_id = None;
-    if let Some(own) = node.ask(|node| node.metrics()).await {
+    if let Some(own) = node.metrics().await {
         let system = own.groups.iter().find(|group| group.name == system_group);
         cluster_id = system.and_then(|group| group.status.cluster_id);
         if own.groups.iter().any(|it| conflict::is_stopped(&it.status)) {

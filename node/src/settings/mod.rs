@@ -258,7 +258,7 @@ section! { Limits {
     connections_max: usize = 20_000,
     /// maximum number of requests in flight on the node port
     in_flight_max: usize = 100_000,
-    /// maximum memory for cached log entries, across all Raft groups
+    /// maximum memory for cached log entries, once for the queue and once for all other logs
     cache_bytes_max: usize = 32 << 20,
     /// rate limit for sending snapshots to other nodes; 0 for no limit
     snapshot_bytes_per_second: u64 = 0,

@@ -5,12 +5,13 @@ use diwan_service_host::Service as _;
 
 use crate::state::{Broker, Command, StoredMessage};
 
-/// Fuzzes the decoders of log entries, command results, snapshots and client handles.
+/// Fuzzes the decoders of log entries, command results, snapshots, segment files, client handles,
+/// filters and the URL of the tier.
 pub fn fuzz_log(data: &[u8]) {
     let entry = Bytes::copy_from_slice(data);
     let commands = Broker::decode(&entry);
     assert!(commands.len() <= data.len() / 8 + 1);
-    let is_small = |command: &&Command| !matches!(command, Command::Put(_) | Command::Move(_));
+    let is_small = |command: &&Command| !matches!(command, Command::Put(_));
     let small: Vec<Command> = commands.iter().filter(is_small).cloned().collect();
     assert_eq!(Broker::decode(&Broker::encode(&small)), small);
     for at in (0..data.len()).step_by(16) {
@@ -22,10 +23,14 @@ pub fn fuzz_log(data: &[u8]) {
         answers
     );
     let _ = crate::state::read_snapshot(&mut &data[..]);
-    crate::api::fuzz_handles(&String::from_utf8_lossy(data));
+    crate::segment::fuzz_file(data);
+    let text = String::from_utf8_lossy(data);
+    crate::api::fuzz_handles(&text);
+    crate::api::fuzz_filter(&text);
+    let _ = text.parse::<diwan_objects::Location>();
 }
 
-/// Returns a valid log entry, snapshot and receipt handle as fuzz seeds.
+/// Returns a valid log entry, snapshot, receipt handle and filters as fuzz seeds.
 pub fn seeds() -> Vec<Vec<u8>> {
     let commands = [
         Command::NewGroup("g".into()),
@@ -42,6 +47,18 @@ pub fn seeds() -> Vec<Vec<u8>> {
     // Writing to a `Vec` cannot fail.
     let _ = crate::state::write_snapshot(&Broker::default(), &mut snapshot);
     seeds.push(snapshot);
+    let table = r#"{"at":9,"rows":1025,"first_keys":[1,7]}"#;
+    let run = r#"{"topic":"t","queue":0,"offsets":{"start":3,"end":5},"row":0}"#;
+    let tables = format!(r#""records":{table},"placements":{table},"keys":{table}"#);
+    let head = r#""name":"1-2","message_bytes":5,"blocks":[[0,5]]"#;
+    seeds.push(format!(r#"{{{head},"runs":[{run}],{tables}}}"#).into_bytes());
+    seeds.push(b"s3://b/p?endpoint=http://h:1&region=r".to_vec());
     seeds.push(b"MSBnIHQgMSAyIDM".to_vec());
+    for filter in [
+        "(n BETWEEN -1 AND 2.5e1 OR s IN ('a', 'it''s')) AND NOT (x IS NULL) -- c\n",
+        "s NOT STARTSWITH 'a' /* c */ OR n >= 3000000000L AND x <> TRUE",
+    ] {
+        seeds.push(format!("{filter}\0n\u{1}7\u{2}s\u{1}ab\u{2}x\u{1}1.5\u{2}").into_bytes());
+    }
     seeds
 }

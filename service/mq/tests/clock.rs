@@ -2,8 +2,8 @@
 
 use diwan_mq::state::{Command, CommandResult, Delivery, DeliveryTime, Event, Pop, Put, Receipt};
 
-use crate::compaction::expire;
 use crate::log::{Log, message};
+use crate::retention::expire;
 
 const HOUR: u64 = 3_600_000;
 const YEAR: u64 = 366 * 24 * HOUR;

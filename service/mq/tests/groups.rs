@@ -1,8 +1,8 @@
 //! Tests of consumer groups: offsets, pops, retries and dead letters.
 
 use diwan_mq::state::{
-    Back, Command, CommandResult, Delivery, GroupConfig, Pop, Position, Receipt, Rejection,
-    VERSION, checksum,
+    Back, Command, CommandResult, Delivery, GroupConfig, Pop, Position, READABLE, Receipt,
+    Rejection, Selection, VERSION, checksum,
 };
 
 use crate::log::{Log, message};
@@ -178,6 +178,61 @@ fn the_next_one_waits(version: u32, retries_max: u32) {
 }
 
 #[test]
+fn an_ordered_retry_is_followed_by_the_messages_that_were_acknowledged_early() {
+    for (version, repeated) in [(3, &["a"][..]), (4, &["a", "b", "c"])] {
+        let mut log = Log::at_version(version);
+        log.apply(group(1, true));
+        for body in ["a", "b", "c", "d"] {
+            log.put(message(body));
+        }
+        for expected in [&["a", "b", "c"][..], repeated] {
+            let found = log.pop(pop(3));
+            let bodies: Vec<_> = found.iter().map(|one| log.body(one.place)).collect();
+            assert_eq!(bodies, expected);
+            for one in &found[1..] {
+                assert_eq!(log.ack(log.receipt("g", one)), Ok(()));
+            }
+            log.restore();
+            log.wait(HIDDEN_MS);
+        }
+        // The first message has used its retry. The acknowledged ones are not repeated after that.
+        assert_eq!(log.popped(3), [("d".to_owned(), 1)]);
+        assert_eq!(log.bodies("%DLQ%g", 0), ["a"]);
+        let is_readable = log.topic("%DLQ%g").config.perm & READABLE != 0;
+        assert_eq!(is_readable, version == 4);
+    }
+}
+
+#[test]
+fn a_filtered_pop_never_passes_a_message_that_was_not_evaluated() {
+    let mut log = Log::default();
+    let places = ["a", "b", "c", "d", "e"].map(|body| log.put(message(body)).place);
+    for (offsets, first, matches, expected, next) in [
+        // These selections start too late, or describe other messages.
+        (1..3, places[1], vec![2], vec![], 0),
+        (0..3, places[4], vec![2], vec![], 0),
+        (0..3, places[0], vec![1], vec![1], 3),
+        // A concurrent consumer has selected some of the same messages.
+        (0..4, places[0], vec![1, 3], vec![3], 4),
+    ] {
+        let selection = Selection {
+            queue: 0,
+            offsets,
+            first,
+            matches,
+        };
+        let result = log.apply(Command::PopSelected(pop(9), vec![selection]));
+        let CommandResult::Popped(found) = result else {
+            panic!("{result:?}");
+        };
+        assert_eq!(Vec::from_iter(found.iter().map(|it| it.offset)), expected);
+        let state = log.state.lock();
+        let progress = state.group("g").unwrap().progress("t", 0).unwrap();
+        assert_eq!(progress.untouched(), Some(next));
+    }
+}
+
+#[test]
 fn tags_are_chosen_by_the_index() {
     let mut log = Log::default();
     for (body, tag) in [("a", "x"), ("b", "y"), ("c", "x")] {
@@ -210,6 +265,7 @@ fn a_message_that_is_sent_back_comes_again_later_and_then_never() {
             after_ms: Some(1_000),
             times_max: 2,
             bytes: 0,
+            from: None,
         })
     };
     for times in 1..=2 {
@@ -219,7 +275,12 @@ fn a_message_that_is_sent_back_comes_again_later_and_then_never() {
         log.wait(1);
         log.restore();
         let topic = log.topic("%RETRY%g");
-        place = topic.queue(0).unwrap().get(times as u64 - 1).unwrap().place;
+        place = topic
+            .queue(0)
+            .unwrap()
+            .unsealed(times as u64 - 1)
+            .unwrap()
+            .place;
         assert_eq!(log.body(place), "m");
     }
     assert_eq!(log.apply(back(place)), CommandResult::Done);
@@ -318,6 +379,7 @@ fn what_one_reads_by_offsets_and_refuses_another_is_given() {
         after_ms: Some(1_000),
         times_max: 2,
         bytes: 0,
+        from: None,
     }));
     assert!(log.popped(9).is_empty());
     log.wait(1_000);
@@ -440,6 +502,7 @@ fn a_group_with_order_gets_messages_again_in_order_until_they_are_dead_letters()
         after_ms: Some(0),
         times_max: u32::MAX,
         bytes: 0,
+        from: None,
     }));
     assert_eq!(log.popped(2), [("a".into(), 1)]);
 }

@@ -5,18 +5,24 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use diwan_log::{Command as Entry, LogTime, StateMachine, WallTime};
+use diwan_mq::segment::Access;
 use diwan_mq::state::{
-    Broker, Command, CommandResult, Content, Delivery, DeliveryTime, Event, Name, NewMessage,
-    Position, Put, Receipt, Stored, StoredMessage, Topic, TopicConfig, VERSION, checksum,
-    retry_topic,
+    Broker, Command, CommandResult, Content, Delivery, DeliveryTime, Event, Location, Name,
+    NewMessage, Position, Put, Receipt, Record, Stored, StoredMessage, Topic, TopicConfig, VERSION,
+    checksum, retry_topic,
 };
 use diwan_service_host::{Service as _, Signal, Signals, State};
+
+use crate::segments::Segments;
 
 pub struct Log {
     pub state: State<Broker>,
     machine: Box<dyn StateMachine>,
     signals: Signals<Broker>,
     pub entries: Vec<Bytes>,
+    /// The log time of each entry, in milliseconds.
+    pub times: Vec<u64>,
+    pub segments: Segments,
     pub now_ms: u64,
     pub version: u32,
     pub epoch: u64,
@@ -39,6 +45,8 @@ impl Log {
             state,
             signals,
             entries: Vec::new(),
+            times: Vec::new(),
+            segments: Segments::default(),
             version,
             epoch: 1,
             wall_offset_ms: None,
@@ -52,10 +60,11 @@ impl Log {
         self.apply_all(&[command]).remove(0)
     }
 
-    /// Applies commands as one entry, and then deletes the entries that have been released.
+    /// Applies commands as one entry, and then deletes the entries that are no longer needed.
     pub fn apply_all(&mut self, commands: &[Command]) -> Vec<CommandResult> {
         let entry = Broker::encode(commands);
         self.entries.push(entry.clone());
+        self.times.push(self.now_ms);
         let command = Entry {
             index: self.entries.len() as u64,
             epoch: self.epoch,
@@ -70,8 +79,10 @@ impl Log {
         });
         let mut answers = Vec::new();
         self.machine.apply_dated(&[command], &[wall], &mut answers);
-        let released = self.state.lock().compaction().released;
-        self.entries[..released.saturating_sub(1) as usize].fill(Bytes::new());
+        if self.version >= 4 {
+            let needed = self.state.lock().oldest_needed().unwrap();
+            self.entries[..needed as usize - 1].fill(Bytes::new());
+        }
         Broker::decode_answers(&answers[0])
     }
 
@@ -126,18 +137,43 @@ impl Log {
         self.state.lock().topic(name).unwrap().clone()
     }
 
-    /// Returns the bodies of a queue's messages, read from the log.
+    /// Returns a queue's records from offset `from` on, wherever they are stored.
+    pub fn records(&self, topic: &str, queue: u32, mut from: u64) -> Vec<(u64, Record)> {
+        let (state, mut all) = (self.state.lock().frozen(), Vec::new());
+        loop {
+            let records = self
+                .segments
+                .reader(&state)
+                .records(topic, queue, from, 700)
+                .unwrap();
+            let Some((last, _)) = records.last() else {
+                return all;
+            };
+            from = last + 1;
+            all.extend(records);
+        }
+    }
+
+    /// Returns the bodies of a queue's messages.
     pub fn bodies(&self, topic: &str, queue: u32) -> Vec<String> {
-        let Some(topic) = self.state.lock().topic(topic).cloned() else {
-            return Vec::new();
-        };
-        let records = topic.queue(queue).unwrap().iter(0);
+        let records = self.records(topic, queue, 0).into_iter();
         records.map(|(_, record)| self.body(record.place)).collect()
     }
 
     pub fn stored(&self, place: Position) -> StoredMessage {
-        let location = self.state.lock().locate(place).unwrap();
-        StoredMessage::read(&self.entries[location.index as usize - 1], location.at).unwrap()
+        match self.state.lock().locate(place).unwrap() {
+            Location::Log { index, at } => {
+                StoredMessage::read(&self.entries[index as usize - 1], at).unwrap()
+            }
+            Location::Segment(segment, origin) => {
+                let store = &self.segments.store;
+                store
+                    .message(&segment, origin, Access::Blocking)
+                    .unwrap()
+                    .unwrap()
+                    .1
+            }
+        }
     }
 
     pub fn body(&self, place: Position) -> String {

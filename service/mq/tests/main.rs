@@ -2,9 +2,11 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod clock;
-mod compaction;
 mod groups;
 mod log;
 mod messages;
 mod mixed;
+mod retention;
+mod sealing;
+mod segments;
 mod worlds;

@@ -78,17 +78,32 @@ fn what_cannot_be_sent_is_refused() {
             to("read-only", 0),
             Rejection::NotWritable("read-only".into()),
         ),
-        (
-            to("t", 2),
-            Rejection::NoQueue {
-                topic: "t".into(),
-                queue: 2,
-                queues: 2,
-            },
-        ),
     ] {
         let answer = log.apply(Command::Put(Arc::new(put)));
         assert_eq!(answer, CommandResult::Refused(refusal));
+    }
+}
+
+#[test]
+fn a_message_for_a_removed_write_queue_is_stored_from_version_4_on() {
+    for (version, expected) in [(3, [None, None]), (4, [Some(1), Some(0)])] {
+        let mut log = Log::at_version(version);
+        log.apply(Command::Topic(TopicConfig {
+            write_queues: 1,
+            ..TopicConfig::new("t", 2)
+        }));
+        let queues = [1, 2].map(|queue| {
+            let put = Put {
+                queue,
+                ..message("x")
+            };
+            match log.apply(Command::Put(Arc::new(put))) {
+                CommandResult::Stored(stored) => Some(stored.queue),
+                CommandResult::Refused(Rejection::NoQueue { .. }) => None,
+                other => panic!("{other:?}"),
+            }
+        });
+        assert_eq!(queues, expected);
     }
 }
 

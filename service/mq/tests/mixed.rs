@@ -42,6 +42,7 @@ impl World {
     }
 
     fn pop(&mut self) -> usize {
+        self.log.load("g", 0, 1 + self.random.below(8) as usize);
         let popped = self.log.apply(Command::Pop(Pop {
             group: "g".into(),
             topic: "t".into(),
@@ -99,13 +100,13 @@ impl World {
             other => panic!("{other:?}"),
         };
         let count = 1 + self.random.below(6) as usize;
-        let found: Vec<(u64, Position)> = {
-            let topic = self.log.topic(topic);
-            let records = topic.queue(0).unwrap().iter(asked.max(from));
-            let records = records.map(|(offset, record)| (offset, record.place));
-            records.take(count).collect()
-        };
-        for (_, place) in &found {
+        let records = self
+            .log
+            .records(topic, 0, asked.max(from))
+            .into_iter()
+            .take(count);
+        let found: Vec<(u64, Position)> = records.map(|(offset, it)| (offset, it.place)).collect();
+        for (offset, place) in &found {
             if self.random.chance(1, 4) {
                 let back = Back {
                     group: "g".into(),
@@ -115,6 +116,7 @@ impl World {
                     after_ms: Some(self.random.below(5_000)),
                     times_max: RETRIES_MAX,
                     bytes: 0,
+                    from: Some((topic.into(), 0, *offset)),
                 };
                 assert_eq!(self.log.apply(Command::Back(back)), CommandResult::Done);
             } else {
@@ -148,6 +150,9 @@ impl World {
                 self.log.wait(ms);
             }
         }
+        if self.random.chance(1, 40) {
+            self.log.seal();
+        }
         if self.random.chance(1, 20) {
             self.log.restore();
         }
@@ -157,10 +162,9 @@ impl World {
     /// a dead letter.
     fn check(&self) -> Result<(), String> {
         let passed = self.offset("t");
-        let state = self.log.state.lock();
-        let topic = state.topic("t").unwrap().clone();
+        let state = self.log.state.lock().frozen();
         let group = "g".into();
-        for (offset, record) in topic.queue(0).unwrap().iter(0) {
+        for (offset, record) in self.log.records("t", 0, 0) {
             let body = (offset + 1).to_string();
             let comes_again = state.copies_of(record.place, &group).next().is_some();
             if offset < passed && !self.done.contains(&body) && !comes_again {

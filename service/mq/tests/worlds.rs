@@ -8,10 +8,9 @@ use std::sync::Arc;
 
 use diwan_log::LogTime;
 use diwan_mq::state::{
-    Broker, Command, CommandResult, DeliveryTime, GroupConfig, Move, Pop, Position, Put, Receipt,
-    TopicConfig, Unique, VERSION,
+    Broker, Command, CommandResult, DeliveryTime, GroupConfig, Load, Object, Pop, Position, Put,
+    Receipt, Record, Records, TopicConfig, Unique, VERSION,
 };
-use diwan_service_host::Service as _;
 use diwan_sim::Random;
 use diwan_sim::service::{Script, live};
 
@@ -50,44 +49,79 @@ struct World {
     forgets: bool,
     /// A seeded bug: delayed messages become visible slightly earlier than expected.
     hurries: bool,
-    /// A seeded bug: the leader releases entries without copying their messages.
-    skips_copies: bool,
+    /// A seeded bug: the leader forgets segments that have retained messages.
+    drops_segments: bool,
     is_set_up: u32,
     /// The newest entry that has been observed.
     newest: u64,
-    /// The compaction commands that the last scan produced. Other commands overtake them.
-    compaction: Vec<Command>,
+    /// The records of each queue. They replace the files of the segments.
+    records: BTreeMap<u32, Vec<Record>>,
+    /// The storage commands that the last scan produced. Other commands overtake them.
+    storage: Vec<Command>,
 }
 
 impl World {
-    /// Checks that every retained message has bytes, and plans the leader's next copies.
-    fn observe_compaction(&mut self, state: &Broker) -> Result<(), String> {
+    /// Returns the records that have entered a queue since the last observation.
+    fn new_records(&self, state: &Broker, queue: u32) -> Vec<Record> {
+        let (known, mut new) = (self.records.get(&queue).map_or(0, Vec::len), Vec::new());
+        while let Records::InMemory(more) =
+            state.records("t", queue, (known + new.len()) as u64, 100)
+            && !more.is_empty()
+        {
+            new.extend(more.into_iter().map(|(_, record)| record));
+        }
+        new
+    }
+
+    /// Checks that every retained message has bytes, and plans the next storage commands.
+    fn observe_storage(&mut self, state: &Broker) -> Result<(), String> {
         self.newest = state.newest();
-        if !self.compaction.is_empty() {
+        if !self.storage.is_empty() {
             return Ok(());
         }
-        has_all_bytes(state)?;
-        let pending = state.pending_moves(if self.skips_copies { 0 } else { 8 });
-        self.compaction.extend(state.release_command(&pending));
-        let entry = Broker::encode(&[Command::Put(Arc::new(message("copy")))]);
-        let copies = pending
-            .iter()
-            .filter_map(|one| Move::new(one.origin, &entry, 0, 0));
-        self.compaction.extend(copies.map(Command::Move));
+        self.has_all_bytes(state)?;
+        let retained = state.retained_bytes();
+        let numbers = state.segments().map(|segment| segment.last);
+        let unneeded = numbers.filter(|it| self.drops_segments || !retained.contains_key(it));
+        self.storage.push(Command::Forget(unneeded.collect()));
+        if let Some(segment) = state.segments().find(|it| it.object.is_none()) {
+            let object = Object {
+                bytes: 1,
+                checksum: 1,
+            };
+            let segment = segment.last;
+            self.storage.push(Command::Tiered { segment, object });
+        }
+        for (name, group) in state.groups() {
+            for (_, number, progress) in group.all().filter(|(topic, ..)| ***topic == *"t") {
+                let queue = state.topic("t").unwrap().queue(number).unwrap();
+                if let Some(from) = progress.to_load(queue, 1) {
+                    let run = queue.run_at(from).unwrap();
+                    self.storage.push(Command::Load(Load {
+                        group: name.clone(),
+                        topic: "t".into(),
+                        queue: number,
+                        segment: run.segment,
+                        from,
+                        records: self.records[&number][from as usize..run.end as usize].to_vec(),
+                    }));
+                }
+            }
+        }
         Ok(())
     }
-}
 
-fn has_all_bytes(state: &Broker) -> Result<(), String> {
-    let queues = state.topics().flat_map(|(_, topic)| topic.queues());
-    let queued = queues.flat_map(|(_, queue)| queue.iter(0).map(|(_, record)| record.place));
-    let timed = state.timed().map(|(_, place, _)| place);
-    let mut places = queued
-        .chain(timed)
-        .chain(state.halves().map(|(place, _)| place));
-    match places.find(|place| state.locate(*place).is_none()) {
-        Some(place) => Err(format!("the bytes of {place:?} have been released")),
-        None => Ok(()),
+    fn has_all_bytes(&self, state: &Broker) -> Result<(), String> {
+        let queues = state.topics().flat_map(|(_, topic)| topic.queues());
+        let unsealed = queues.flat_map(|(_, queue)| queue.unsealed_from(0).map(|(_, it)| it.place));
+        let queued = self.records.values().flatten().map(|record| record.place);
+        let timed = state.timed().map(|(_, place, _)| place);
+        let halves = state.halves().map(|(place, _)| place);
+        let mut places = unsealed.chain(queued).chain(timed).chain(halves);
+        match places.find(|place| state.locate(*place).is_none()) {
+            Some(place) => Err(format!("the bytes of {place:?} have been deleted")),
+            None => Ok(()),
+        }
     }
 }
 
@@ -123,13 +157,13 @@ impl Script for World {
             _ => {}
         }
         if random.chance(1, 3)
-            && let Some(command) = self.compaction.pop()
+            && let Some(command) = self.storage.pop()
         {
             return command;
         }
         match random.below(15) {
-            14 => Command::Compact {
-                before: random.below(self.newest + 1),
+            14 => Command::Seal {
+                through: self.newest.saturating_sub(random.below(8)),
             },
             0..=5 => {
                 self.messages += 1;
@@ -258,13 +292,14 @@ impl Script for World {
                 *ms = ms.saturating_sub(step_ms as u64 + 1_000);
             }
         }
-        self.observe_compaction(state)?;
         let Some(topic) = state.topic("t") else {
             return Ok(());
         };
         for (number, queue) in topic.queues() {
+            let new = self.new_records(state, number);
             let seen = self.seen.entry(number).or_default();
-            for (_, record) in queue.iter(*seen) {
+            for record in new {
+                self.records.entry(number).or_default().push(record);
                 let not_before_ms = self.not_before_ms[&record.id];
                 if self.now_ms < not_before_ms {
                     let early_ms = not_before_ms - self.now_ms;
@@ -298,15 +333,22 @@ impl Script for World {
                 ));
             }
         }
-        Ok(())
+        self.observe_storage(state)
     }
 
     fn check(&self, state: &Broker) -> Result<(), String> {
-        has_all_bytes(state)?;
+        self.has_all_bytes(state)?;
         let topic = state.topic("t").ok_or("there is no topic")?;
         let mut there = BTreeMap::<u32, u32>::new();
-        for (_, queue) in topic.queues() {
-            for (_, record) in queue.iter(0) {
+        for (number, queue) in topic.queues() {
+            let mut records = self.records.get(&number).cloned().unwrap_or_default();
+            records.extend(self.new_records(state, number));
+            if records.len() as u64 != queue.next() {
+                return Err(format!(
+                    "queue {number} has records that were never readable"
+                ));
+            }
+            for record in records {
                 *there.entry(record.id).or_default() += 1;
             }
         }
@@ -361,7 +403,7 @@ fn an_acknowledged_message_is_there_once_while_leaders_die() {
     assert!(repeated > 100, "{repeated}");
     for flaw in [
         World {
-            skips_copies: true,
+            drops_segments: true,
             ..World::default()
         },
         World {

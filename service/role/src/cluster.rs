@@ -2,6 +2,7 @@
 
 use std::io;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,6 +57,17 @@ pub trait RetainedEntries: Send + Sync {
     /// Returns the index of the last deleted entry, followed by the index of each later snapshot.
     fn truncation_points(&self) -> Task<'static, Vec<u64>>;
 
+    /// Returns the index of the last entry that is durable on this node. A node can apply an entry
+    /// earlier, when the other members have committed it.
+    fn durable_index(&self) -> Task<'static, u64>;
+
     /// Returns the disk space of a range of entries, in bytes.
     fn disk_bytes(&self, range: Range<u64>) -> u64;
+
+    /// Returns the directory for files that the state refers to. New members and backups copy them.
+    /// Each file must end with the CRC-32C of its other bytes.
+    fn attachments(&self) -> &Path;
+
+    /// Returns whether a backup is reading the log, so that its attachments must not change.
+    fn is_being_copied(&self) -> Task<'static, bool>;
 }

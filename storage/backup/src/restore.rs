@@ -260,6 +260,12 @@ impl Sink for Restoring {
         let folder = path.parent().unwrap_or(&self.path);
         let file = fs::create_dir_all(folder).and_then(|()| File::create_new(&path));
         self.file = Some(file.map_err(self.io())?);
+        // The file's name must also survive a power failure.
+        for directory in folder.ancestors().take_while(|it| *it != self.path) {
+            File::open(directory)
+                .and_then(|it| it.sync_all())
+                .map_err(self.io())?;
+        }
         Ok(())
     }
 

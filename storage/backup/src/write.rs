@@ -63,26 +63,44 @@ fn write_all(source: &Source, out: impl Write) -> Result<Total, WriteError> {
     let mut writer = Writer::begin(out)?;
     writer.part(&Part::Head(source.head.clone()))?;
     let mut total = Total::default();
+    // A log with attachments stays captured until they are written, which keeps them from being
+    // deleted.
+    let mut attached = Vec::new();
     for mut log in logs {
         let archive = source.archives.iter().find(|(name, _)| *name == log.group);
         write_log(&mut writer, &mut log, archive.is_some(), &mut total)?;
         if let Some((_, archive)) = archive {
             write_ended(&mut writer, &log, archive, &mut total)?;
         }
+        attached.extend(log.keeps_entries.then_some(log));
     }
-    for (name, path) in &source.files {
-        let mut file = match File::open(path) {
-            // Retention may have deleted the file in the meantime.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            opened => opened?,
-        };
-        writer.part(&Part::File(name.clone()))?;
-        total.files += 1;
-        total.bytes += pieces(&mut file, |data| writer.part(&Part::Data(data.into())))?;
+    for log in attached {
+        for file in log.attachments()? {
+            write_file(&mut writer, &file, &mut total)?;
+        }
+    }
+    for file in &source.files {
+        let is_written = write_file(&mut writer, file, &mut total)?;
+        total.files += u64::from(is_written);
     }
     writer.part(&Part::End(total.clone()))?;
     writer.finish()?;
     Ok(total)
+}
+
+/// Writes a file. Returns false if retention has deleted it in the meantime.
+fn write_file(
+    writer: &mut Writer<impl Write>,
+    (name, path): &(String, PathBuf),
+    total: &mut Total,
+) -> io::Result<bool> {
+    let mut file = match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        opened => opened?,
+    };
+    writer.part(&Part::File(name.clone()))?;
+    total.bytes += pieces(&mut file, |data| writer.part(&Part::Data(data.into())))?;
+    Ok(true)
 }
 
 /// Reads `input` to the end and passes it to `each` in chunks. Returns the total number of bytes.

@@ -71,14 +71,21 @@ impl AddressFilter {
 }
 
 impl Node {
-    /// Returns the nodes that are members of any log, or that this node is adding to one.
-    pub(crate) fn member_nodes(&self) -> BTreeSet<PeerId> {
+    /// Returns the nodes that are members of this thread's groups, or are being added to one.
+    pub(crate) fn group_members(&self) -> BTreeSet<PeerId> {
         let mut nodes = BTreeSet::new();
         self.each_group(|hosted| {
             let status = hosted.group.raft().status();
             nodes.extend(status.configuration.members().iter().map(node_of));
             nodes.extend(status.peers.iter().map(|follower| node_of(&follower.peer)));
         });
+        nodes
+    }
+
+    /// Returns the nodes that are members of any log, or that this node is adding to one.
+    pub(crate) fn member_nodes(&self) -> BTreeSet<PeerId> {
+        let mut nodes = self.group_members();
+        nodes.extend(self.shared.companion_members().iter().cloned());
         let guests = self.guests.borrow();
         let names = guests.values().flat_map(|guest| guest.members());
         nodes.extend(names.filter_map(|name| Some(node_of(&name.parse().ok()?))));

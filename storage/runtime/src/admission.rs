@@ -80,7 +80,7 @@ pub(crate) struct Admission {
     pub(crate) filter: Option<Rc<AddressFilter>>,
     /// Requests that the filter rejected.
     pub(crate) address_rejected: Cell<u64>,
-    /// Allowed JRaft addresses of each group, by group index.
+    /// Allowed JRaft addresses of each group by group index, followed by those of the companion.
     jraft: Vec<Vec<JraftAddress>>,
     /// Number of requests rejected on unauthenticated connections.
     pub(crate) untokened: Cell<u64>,
@@ -153,9 +153,9 @@ impl Admission {
     }
 }
 
-/// Returns the index of the group that a Raft or CLI request refers to, if this node hosts it.
-pub(crate) fn place_of(node: &Node, message: &Message) -> Option<usize> {
-    let group = match message {
+/// Returns the name of the group in a Raft or CLI request.
+pub(crate) fn group_of(message: &Message) -> Option<&str> {
+    Some(match message {
         Message::RequestVoteRequest(request) => &request.group_id,
         Message::AppendEntriesRequest(request) => &request.group_id,
         Message::InstallSnapshotRequest(request) => &request.group_id,
@@ -172,13 +172,17 @@ pub(crate) fn place_of(node: &Node, message: &Message) -> Option<usize> {
         Message::SnapshotRequest(request) => &request.group_id,
         Message::GetLeaderRequest(request) => &request.group_id,
         Message::GetPeersRequest(request) => &request.group_id,
-        Message::GetFileRequest(request) => {
-            let readers = node.readers.borrow();
-            return readers.get(&request.reader_id).map(|pulled| pulled.group);
-        }
-        // A ping has no group, and the other messages are not requests.
         _ => return None,
-    };
+    })
+}
+
+/// Returns the index of the group that a request refers to, if this thread hosts it.
+pub(crate) fn place_of(node: &Node, message: &Message) -> Option<usize> {
+    if let Message::GetFileRequest(request) = message {
+        let readers = node.readers.borrow();
+        return readers.get(&request.reader_id).map(|pulled| pulled.group);
+    }
+    let group = group_of(message)?;
     // Operators use the group name without the cluster suffix.
     node.place_for_members(group)
         .or_else(|| node.place_of(group))

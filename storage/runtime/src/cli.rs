@@ -10,9 +10,9 @@ use diwan_log::LogTime;
 use diwan_log::provider::{Envelope, Kind};
 use diwan_raft::{ChangeError, Configuration, ErrorCode, PeerId, PeerParseError, Role};
 
+use crate::handle::NodeHandle;
 use crate::members::{names, parse, with_learners, with_peers};
 use crate::node::Node;
-use crate::start::NodeHandle;
 
 /// Audit callback that receives the caller's address, the requested change and whether it
 /// succeeded. It must not block.

@@ -198,7 +198,7 @@ impl Node {
             }
             ClockState::Trusted | ClockState::Unchecked => {}
         }
-        let path = self.directory.borrow().path().join(HOLD_FILE);
+        let path = self.shared.directory().path().join(HOLD_FILE);
         let store = move || store_hold(&path, reading);
         self.on(&self.files, store, |_, stored| {
             if let Err(error) = stored {
@@ -232,6 +232,9 @@ impl Node {
         }
         for guest in self.guests.borrow().values() {
             guest.hand_over();
+        }
+        if let Some(companion) = &self.companion {
+            companion.run(|node| node.hand_over_to_correct_clock());
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Consistent copies of a group's log, taken while the node is running.
 
 use std::io::{self, Read};
+use std::path::PathBuf;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
@@ -8,9 +9,10 @@ use diwan_raft::{Entry, LogId};
 use diwan_replica::store;
 use diwan_wal::{GroupId, OsFile, Reader};
 
+use crate::handle::NodeHandle;
 use crate::node::{Node, Task};
-use crate::snapshot;
-use crate::start::NodeHandle;
+use crate::start::file_name;
+use crate::{attachments, snapshot};
 
 /// Delay between retries while waiting for a leader, a snapshot or an entry.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -55,12 +57,28 @@ pub struct LogCopy {
     pub state: Option<Box<dyn Read + Send>>,
     /// ID of the last entry in the copy.
     pub last: LogId,
+    directory: PathBuf,
     reader: Reader<OsFile>,
     id: GroupId,
     tasks: tokio::sync::mpsc::UnboundedSender<Task>,
 }
 
 impl LogCopy {
+    /// Returns the files that the state refers to: the path of each relative to the data directory,
+    /// and the path from which to read it.
+    ///
+    /// # Errors
+    ///
+    /// The files cannot be listed.
+    pub fn attachments(&self) -> io::Result<Vec<(String, PathBuf)>> {
+        let paths = attachments::list(&self.directory)?.into_keys().map(|name| {
+            let inner = format!("{}/{name}", attachments::DIRECTORY);
+            let relative = format!("groups/{}/{inner}", file_name(&self.group));
+            (relative, self.directory.join(inner))
+        });
+        Ok(paths.collect())
+    }
+
     /// Reads entries from index `from`, up to about `bytes_max` bytes but at least one. Returns no
     /// entries past the end.
     ///
@@ -111,11 +129,11 @@ impl NodeHandle {
     /// Fails if this node is not a member, no leader is known within `timeout`, or the snapshot
     /// cannot be opened.
     pub fn copy_log(&self, group: &str, timeout: Duration) -> Result<Option<LogCopy>, CopyError> {
-        let began = Instant::now();
+        let (host, began) = (self.of(group), Instant::now());
         loop {
             let (tell, told) = mpsc::channel();
             let name = group.to_owned();
-            self.run(move |node| match node.status(&name) {
+            host.run(move |node| match node.status(&name) {
                 None => drop(tell.send(Ok(()))),
                 Some(status) if !status.configuration.contains(&node.id) => {
                     drop(tell.send(Err(CopyError::NoMember(name))));
@@ -133,7 +151,7 @@ impl NodeHandle {
             }
             let (tell, told) = mpsc::channel();
             let name = group.to_owned();
-            self.run(move |node| drop(tell.send(node.begin_copy(&name))));
+            host.run(move |node| drop(tell.send(node.begin_copy(&name))));
             match told.recv().map_err(|_| CopyError::Stopped)? {
                 // A newer snapshot is replacing the current one.
                 Err(error)
@@ -177,6 +195,7 @@ impl Node {
                 after: offered.unwrap_or_default(),
                 state,
                 last: applied.last,
+                directory: hosted.snapshots.directory.clone(),
                 reader,
                 id: hosted.wal_id,
                 tasks,

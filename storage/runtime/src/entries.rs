@@ -2,6 +2,7 @@
 
 use std::io;
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use diwan_log::LogTime;
@@ -17,11 +18,23 @@ use crate::node::Node;
 pub struct EntryReader {
     reader: Reader<OsFile>,
     group: GroupId,
+    attachments: PathBuf,
 }
 
 impl EntryReader {
-    pub(crate) fn new(reader: Reader<OsFile>, group: GroupId) -> Self {
-        Self { reader, group }
+    pub(crate) fn new(reader: Reader<OsFile>, group: GroupId, directory: &Path) -> Self {
+        let attachments = directory.join(crate::attachments::DIRECTORY);
+        Self {
+            reader,
+            group,
+            attachments,
+        }
+    }
+
+    /// Returns the directory for files that the group's state refers to. Members and backups copy
+    /// them together with a snapshot. Each file must end with the CRC-32C of its other bytes.
+    pub fn attachments(&self) -> &Path {
+        &self.attachments
     }
 
     /// Returns the command at `index` and its log time. Returns `None` if the entry is compacted,
@@ -48,6 +61,13 @@ impl EntryReader {
 }
 
 impl Node {
+    /// Returns whether a backup is reading a group. No attachment may be deleted or replaced
+    /// meanwhile, unless it was obsolete before this returned false.
+    pub fn is_being_copied(&self, group: &str) -> bool {
+        let place = self.place_of(group);
+        place.is_some_and(|place| self.with_group(place, |hosted| hosted.snapshots.copies > 0))
+    }
+
     /// Returns the indexes after which the log of a group that keeps its entries can start: the
     /// last deleted entry, followed by the index of each later snapshot. The list is empty if this
     /// node does not have the group.

@@ -88,8 +88,8 @@ pub(crate) enum FetchError {
     OtherFiles(Vec<String>),
     #[error("a fetched snapshot file has checksum {found}, expected {wanted}")]
     Checksum { wanted: String, found: String },
-    #[error("{0}")]
-    Refused(String),
+    #[error("{code} {message}")]
+    Refused { code: i32, message: String },
     #[error("expected a snapshot chunk, received {0}")]
     Unexpected(&'static str),
     #[error("received an empty snapshot chunk before the end of the file")]

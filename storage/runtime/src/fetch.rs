@@ -12,6 +12,7 @@ use diwan_raft::{ErrorCode, Fetch, PeerId, SnapshotMeta};
 use diwan_replica::wire;
 use tokio::sync::oneshot;
 
+use crate::attachments::Transfer;
 use crate::clock;
 use crate::error::FetchError;
 use crate::group::Hosted;
@@ -125,9 +126,13 @@ impl Node {
         if meta.last != fetch.request.meta.last {
             return Err(FetchError::OtherSnapshot);
         }
-        let (directory, has_files) = self.with_group(place, |hosted| {
+        let (directory, has_files, keeps_entries) = self.with_group(place, |hosted| {
             let snapshots = &hosted.snapshots;
-            (snapshots.directory.clone(), snapshots.has_files)
+            (
+                snapshots.directory.clone(),
+                snapshots.has_files,
+                snapshots.keeps_entries,
+            )
         });
         let is_usual = matches!(&files.files[..], [one] if one.name == DATA_FILE);
         if !has_files && !is_usual {
@@ -172,6 +177,16 @@ impl Node {
                 snapshot::entry(&file.name, sum)
             });
         }
+        if keeps_entries {
+            let transfer = Transfer {
+                place,
+                from: &from,
+                reader,
+                group: directory.clone(),
+                temporary,
+            };
+            self.pull_attachments(transfer, &mut bytes).await?;
+        }
         let finished = meta.clone();
         self.files(move || snapshot::finish(&directory, &finished, entries, Source::Fetched))
             .await??;
@@ -180,7 +195,7 @@ impl Node {
 
     /// Downloads one file of a snapshot and returns its checksum and size. `before` is the size of
     /// the files already downloaded.
-    async fn pull_data(
+    pub(crate) async fn pull_data(
         self: &Rc<Self>,
         place: usize,
         from: &PeerId,
@@ -214,7 +229,7 @@ impl Node {
         }
     }
 
-    async fn piece(
+    pub(crate) async fn piece(
         self: &Rc<Self>,
         from: &PeerId,
         reader: i64,
@@ -244,11 +259,10 @@ impl Node {
                         }
                         FetchError::Throttled(waited)
                     }
-                    Some(error) => FetchError::Refused(format!(
-                        "{} {}",
-                        error.error_code,
-                        error.error_message.unwrap_or_default()
-                    )),
+                    Some(error) => FetchError::Refused {
+                        code: error.error_code,
+                        message: error.error_message.unwrap_or_default(),
+                    },
                 },
                 Ok(other) => FetchError::Unexpected(other.class()),
                 Err(error) => FetchError::Peer(error),
@@ -303,7 +317,7 @@ impl Node {
     }
 
     /// Runs `work` on the file I/O thread and waits for the result.
-    async fn files<T: Send + 'static>(
+    pub(crate) async fn files<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {

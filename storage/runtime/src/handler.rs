@@ -3,7 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::io::{Read as _, Seek as _, SeekFrom};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,12 +18,15 @@ use diwan_net::bolt::{Handler, Incoming, Responder};
 use diwan_raft::ErrorCode;
 use diwan_replica::wire::{self, RequestKind};
 use diwan_replica::{batch, hello};
+use tokio::sync::oneshot;
 
 use crate::address_filter::{NAME_CLASS, NOT_A_MEMBER, NOT_AN_OPERATOR, Trust};
 use crate::admission::{self, Caller, UNPROVED, UNPROVED_TEXT};
 use crate::clock;
-use crate::node::{Node, Reply, count as count_one, respond};
-use crate::{cli, cli_client, dial, peers, service, snapshot, traffic};
+use crate::companion::Companion;
+use crate::node::{Node, Reply, Respond, count as count_one, respond};
+use crate::watch::COMPANION_PING;
+use crate::{attachments, cli, cli_client, dial, peers, service, snapshot, traffic};
 
 /// Handler for requests that belong to neither JRaft nor Diwan's node services. Called on the
 /// node's thread.
@@ -164,9 +167,16 @@ impl Handler for NodeHandler {
                 self.reject_address(node, incoming, NOT_AN_OPERATOR);
             }
             Ok(message) => {
-                let place = admission::place_of(node, &message);
-                if node.admission.admits(caller, place) {
-                    serve(node, message, incoming.responder)
+                if let Some(companion) = companion_for(node, &message) {
+                    let from = incoming.responder.connection().remote();
+                    let respond = respond_later(node, &message, incoming.responder);
+                    relay(companion, caller, from, message, respond);
+                } else if node
+                    .admission
+                    .admits(caller, admission::place_of(node, &message))
+                {
+                    let respond = respond_later(node, &message, incoming.responder);
+                    serve(node, message, respond);
                 } else {
                     self.refuse_untokened(node, &mut incoming.responder)
                 }
@@ -214,60 +224,92 @@ fn is_allowed(node: &Node, trust: Trust, ip: IpAddr, class: &[u8]) -> bool {
     is_replication || class.ends_with(b"$PingRequest")
 }
 
-fn serve(node: &Rc<Node>, message: Message, mut responder: Responder) {
-    match message {
-        Message::PingRequest(_) => {
-            respond(&mut responder, &node.watch.borrow().pong());
+/// Returns the callback that sends the response to a JRaft request, and audits a change.
+fn respond_later(node: &Rc<Node>, request: &Message, mut responder: Responder) -> Respond {
+    responder.defer();
+    if RequestKind::of_message(request).is_some() {
+        // The connection need not be drained on shutdown, because members resend lost requests.
+        responder.connection().set_may_end_any_time();
+    }
+    let change = cli::change_of(request).map(|change| (node.clone(), change));
+    Box::new(move |response| {
+        if let Some((node, change)) = change
+            && let Some(witness) = &*node.witness.borrow()
+        {
+            let is_done = cli_client::refusal(&response).is_none();
+            witness(responder.connection().remote(), &change, is_done);
         }
-        Message::GetFileRequest(request) => get_file(node, request, responder),
-        Message::RequestVoteRequest(_)
-        | Message::AppendEntriesRequest(_)
-        | Message::InstallSnapshotRequest(_)
-        | Message::TimeoutNowRequest(_)
-        | Message::ReadIndexRequest(_) => match wire::read_request(message) {
-            Ok(request) => match RequestKind::of(&request.body) {
-                Some(kind) => {
-                    // The connection need not be drained on shutdown, because members resend lost
-                    // requests.
-                    responder.connection().set_may_end_any_time();
-                    node.receive(request, Reply::Frame(responder, kind));
-                }
-                None => refuse(
-                    &mut responder,
-                    ErrorCode::Invalid,
-                    "the message is not a request".into(),
-                ),
-            },
-            Err(error) => {
-                node.unreadable(&error);
-                refuse(&mut responder, ErrorCode::Invalid, error.to_string());
+        respond(&mut responder, &response);
+    })
+}
+
+/// Returns the companion if a request is meant for it.
+fn companion_for<'a>(node: &'a Node, request: &Message) -> Option<&'a Companion> {
+    node.companion.as_ref().filter(|companion| match request {
+        Message::PingRequest(ping) => ping.send_timestamp == COMPANION_PING,
+        Message::GetFileRequest(it) => !node.readers.borrow().contains_key(&it.reader_id),
+        _ => admission::group_of(request).is_some_and(|group| companion.hosts(group)),
+    })
+}
+
+/// Passes a request to the companion, which checks the caller's access to the group.
+fn relay(
+    companion: &Companion,
+    caller: Caller,
+    from: SocketAddr,
+    request: Message,
+    respond: Respond,
+) {
+    let (sender, response) = oneshot::channel();
+    companion.run(move |node| {
+        let respond: Respond = Box::new(move |response| drop(sender.send(response)));
+        if node
+            .admission
+            .admits(caller, admission::place_of(node, &request))
+        {
+            serve(node, request, respond);
+        } else {
+            node.admission.untokened(from, false);
+            respond(error_response(UNPROVED, UNPROVED_TEXT.into()));
+        }
+    });
+    tokio::task::spawn_local(async { response.await.map(respond) });
+}
+
+fn serve(node: &Rc<Node>, message: Message, respond: Respond) {
+    let Some(kind) = RequestKind::of_message(&message) else {
+        return match message {
+            Message::PingRequest(_) => respond(node.watch.borrow().pong()),
+            Message::GetFileRequest(request) => {
+                let node = node.clone();
+                tokio::task::spawn_local(async move { respond(get_file(&node, request).await) });
             }
-        },
-        other => {
-            responder.defer();
-            let (own, change) = (node.clone(), cli::change_of(&other));
-            node.operate(other, move |answer| {
-                if let (Some(change), Some(witness)) = (change, &*own.witness.borrow()) {
-                    let is_done = cli_client::refusal(&answer).is_none();
-                    witness(responder.connection().remote(), &change, is_done);
-                }
-                respond(&mut responder, &answer);
-            });
+            other => node.operate(other, respond),
+        };
+    };
+    match wire::read_request(message) {
+        Ok(request) => node.receive(request, Reply::Frame(respond, kind)),
+        Err(error) => {
+            node.unreadable(&error);
+            respond(error_response(ErrorCode::Invalid, error.to_string()));
         }
     }
 }
 
-pub(crate) fn refuse(responder: &mut Responder, code: ErrorCode, why: String) {
-    let error = ErrorResponse {
+fn error_response(code: ErrorCode, why: String) -> Message {
+    Message::ErrorResponse(ErrorResponse {
         error_code: code.number(),
         error_message: Some(why),
-    };
-    respond(responder, &Message::ErrorResponse(error));
+    })
+}
+
+pub(crate) fn refuse(responder: &mut Responder, code: ErrorCode, why: String) {
+    respond(responder, &error_response(code, why));
 }
 
 /// Serves a snapshot chunk to a follower. Each request keeps the snapshot from being deleted for a
 /// while.
-fn get_file(node: &Rc<Node>, request: GetFileRequest, mut responder: Responder) {
+async fn get_file(node: &Node, request: GetFileRequest) -> Message {
     let pulled = node
         .readers
         .borrow_mut()
@@ -287,22 +329,17 @@ fn get_file(node: &Rc<Node>, request: GetFileRequest, mut responder: Responder) 
         })
     };
     let Some(path) = pulled else {
-        return respond(
-            &mut responder,
-            &wrong(
-                1012,
-                format!("unknown snapshot reader {}", request.reader_id),
-            ),
+        return wrong(
+            1012,
+            format!("unknown snapshot reader {}", request.reader_id),
         );
     };
     if request.count <= 0 || request.offset < 0 {
-        return respond(
-            &mut responder,
-            &wrong(1000, "invalid count or offset".into()),
-        );
+        return wrong(1000, "invalid count or offset".into());
     }
     let wanted = request.count.min(PIECE_BYTES_MAX);
-    let count = if request.filename == SNAPSHOT_META_FILE {
+    let lists_attachments = request.filename.starts_with(attachments::LIST);
+    let count = if request.filename == SNAPSHOT_META_FILE || lists_attachments {
         wanted
     } else {
         let granted = node
@@ -316,12 +353,10 @@ fn get_file(node: &Rc<Node>, request: GetFileRequest, mut responder: Responder) 
                 // failure: sofa-jraft:jraft-core/.../storage/snapshot/remote/CopySession.java.
                 count_one(&node.counts.pieces_delayed);
                 let why = format!("snapshot transfer throttled; retry in {wait:?}");
-                return respond(&mut responder, &wrong(ErrorCode::Again.number(), why));
+                return wrong(ErrorCode::Again.number(), why);
             }
         }
     };
-    // A responder cannot leave the node's thread, so park it while the file thread reads.
-    let slot = node.park(responder);
     let work = move || -> std::io::Result<GetFileResponse> {
         if request.filename == SNAPSHOT_META_FILE {
             let list = snapshot::list_bytes(&path)?;
@@ -333,14 +368,20 @@ fn get_file(node: &Rc<Node>, request: GetFileRequest, mut responder: Responder) 
                 .min(list.len());
             return Ok(piece(list.slice(from..to), to == list.len()));
         }
-        let known = snapshot::list_names(&path)?;
-        if !known.contains(&request.filename) {
+        let group = path.parent().unwrap_or(&path);
+        if let Some(after) = request.filename.strip_prefix(attachments::LIST) {
+            return Ok(piece(attachments::page(group, after)?, true));
+        }
+        let mut file = if let Some(wanted) = request.filename.strip_prefix(attachments::FILE) {
+            attachments::open(group, wanted)?
+        } else if snapshot::list_names(&path)?.contains(&request.filename) {
+            std::fs::File::open(snapshot::file_in(&path, &request.filename))?
+        } else {
             return Err(std::io::Error::new(
                 std::io::ErrorKind::NotFound,
                 "no such file in the snapshot",
             ));
-        }
-        let mut file = std::fs::File::open(snapshot::file_in(&path, &request.filename))?;
+        };
         let length = file.metadata()?.len();
         file.seek(SeekFrom::Start(request.offset.unsigned_abs()))?;
         let mut data = Vec::new();
@@ -348,16 +389,12 @@ fn get_file(node: &Rc<Node>, request: GetFileRequest, mut responder: Responder) 
         let end = request.offset.unsigned_abs() + data.len() as u64 >= length;
         Ok(piece(data.into(), end))
     };
-    node.on(&node.files, work, move |node, result| {
-        let Some(mut responder) = node.unpark(slot) else {
-            return;
-        };
-        let message = match result {
-            Ok(response) => Message::GetFileResponse(response),
-            Err(error) => wrong(1014, error.to_string()),
-        };
-        respond(&mut responder, &message);
-    });
+    match node.files(work).await.and_then(|read| read) {
+        Ok(response) => Message::GetFileResponse(response),
+        // The follower treats code 1014 as a sender that has no attachments.
+        Err(error) if lists_attachments => wrong(1004, error.to_string()),
+        Err(error) => wrong(1014, error.to_string()),
+    }
 }
 
 fn piece(data: Bytes, eof: bool) -> GetFileResponse {

@@ -2,7 +2,8 @@
 //!
 //! Start reading at `start`, which creates a [`Node`]. A node runs its groups, connections and
 //! timers on one worker thread. A separate disk thread writes the log with group commit. Snapshots
-//! are stored in files.
+//! are stored in files. With [`NodeOptions::entries_thread`], the groups that keep their entries run
+//! on a second worker thread (see `companion`).
 //!
 //! Members use JRaft's protocol, so a group may include JRaft nodes. The node also implements
 //! JRaft's CLI service, for which [`CliClient`] is the client. Application handlers on the same
@@ -23,10 +24,12 @@
 
 mod address_filter;
 mod admission;
+mod attachments;
 mod cli;
 mod cli_client;
 pub mod clock;
 mod clock_exchange;
+mod companion;
 mod copy;
 mod dial;
 mod directory;
@@ -36,6 +39,7 @@ mod error;
 mod external_log;
 mod fetch;
 mod group;
+mod handle;
 mod handler;
 mod members;
 mod metrics;
@@ -65,10 +69,11 @@ pub use diwan_replica::hello::{ClusterToken, TokenError};
 pub use entries::EntryReader;
 pub use error::StartError;
 pub use group::GroupOptions;
+pub use handle::NodeHandle;
 pub use handler::AppHandler;
 pub use metrics::{DiskMetrics, GroupMetrics, NodeMetrics};
 pub use node::Node;
 pub use rename::rename;
 pub use service::{ProposeError, ServiceError, ServiceHandler, ServiceReply};
-pub use start::{NodeHandle, NodeOptions, random, start};
+pub use start::{NodeOptions, random, start};
 pub use stopped::{NewSnapshot, Stopped, StoppedLog};

@@ -54,6 +54,31 @@ pub struct NodeMetrics {
     pub pieces_delayed: u64,
 }
 
+impl NodeMetrics {
+    /// Adds the groups, the log and the counters of the node's second thread.
+    pub(crate) fn with_companion(mut self, other: Self) -> Self {
+        self.groups.extend(other.groups);
+        self.groups.sort_by(|a, b| a.name.cmp(&b.name));
+        self.entries_disk = Some(other.disk);
+        self.batches_sent.0 += other.batches_sent.0;
+        self.batches_sent.1 += other.batches_sent.1;
+        self.malformed += other.malformed;
+        self.damaged_entries += other.damaged_entries;
+        self.unknown_groups += other.unknown_groups;
+        self.refused_steps += other.refused_steps;
+        self.untokened += other.untokened;
+        self.hellos_failed += other.hellos_failed;
+        self.held.cache_bytes += other.held.cache_bytes;
+        self.held.uncommitted_bytes += other.held.uncommitted_bytes;
+        self.held.proposals += other.held.proposals;
+        self.held.log_entries += other.held.log_entries;
+        self.cache_trims += other.cache_trims;
+        self.snapshots_damaged += other.snapshots_damaged;
+        self.pieces_delayed += other.pieces_delayed;
+        self
+    }
+}
+
 /// Metrics of one group on a node.
 #[derive(Clone, Debug)]
 pub struct GroupMetrics {

@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::mpsc as std_mpsc;
+use std::sync::{Arc, mpsc as std_mpsc};
 use std::time::{Duration, Instant};
 
 use diwan_log::Event as LogEvent;
@@ -29,8 +29,8 @@ use crate::admission::Admission;
 use crate::cli::Witness;
 use crate::clock::{self, NodeClock};
 use crate::clock_exchange;
+use crate::companion::{self, Companion, Shared};
 use crate::dial::Dialing;
-use crate::directory::DataDirectory;
 use crate::disk::{Disk, DiskEvent, Job};
 use crate::entries::EntryReader;
 use crate::error::StartError;
@@ -44,7 +44,8 @@ use crate::start::{Seed, group_id, random};
 use crate::traffic::{OpenRequests, Outboxes};
 use crate::version;
 use crate::watch::Watch;
-pub(crate) use messages::{Reply, respond};
+pub(crate) use cluster::without_cluster;
+pub(crate) use messages::{Reply, Respond, respond};
 
 /// Time per hosted group that a starting node waits for a leader before it sends pre-votes.
 const START_TIMEOUT: Duration = Duration::from_micros(400);
@@ -96,8 +97,10 @@ pub struct Node {
     /// Rate limiter for snapshots served to other members. `pulled` limits this node's own fetches.
     pub(crate) served: RefCell<Throttle>,
     pub(crate) pulled: RefCell<Throttle>,
-    /// Lock on the data directory. It is released after the logs are closed.
-    pub(crate) directory: RefCell<DataDirectory>,
+    pub(crate) companion: Option<Companion>,
+    /// The main node, if this is a companion.
+    pub(crate) main: Option<mpsc::UnboundedSender<Task>>,
+    pub(crate) shared: Arc<Shared>,
     /// Reason for a fatal failure. Dropped last, which signals that the node has shut down.
     failed: watch::Sender<Option<String>>,
     /// Whether the event loop has been asked to stop.
@@ -142,11 +145,14 @@ impl Node {
     pub(crate) fn new(seed: Seed) -> Result<Rc<Self>, StartError> {
         let Seed {
             options,
-            directory,
+            shared,
             wals,
             groups,
             tasks,
             failed,
+            companion,
+            companion_jraft,
+            main,
         } = seed;
         let now = clock::now();
         let start_timeout = START_TIMEOUT * u32::try_from(groups.len()).unwrap_or(u32::MAX);
@@ -155,6 +161,7 @@ impl Node {
         let jraft = groups
             .iter()
             .map(|(group, ..)| group.jraft.clone())
+            .chain([companion_jraft])
             .collect();
         let mut hosted = Vec::new();
         let mut names = HashMap::new();
@@ -195,7 +202,7 @@ impl Node {
             wal_ids.insert(group_id(&group.name), hosted.len());
             hosted.push(Hosted {
                 wal_id: group_id(&group.name),
-                lane: usize::from(group.keeps_entries),
+                lane: usize::from(group.keeps_entries && main.is_none()),
                 group: Group::new(Raft::new(config, start, now)),
                 scribe: EnvelopeWriter::new(group.plain),
                 machine,
@@ -255,10 +262,12 @@ impl Node {
         let snapshots =
             worker("diwan-snapshots").map_err(thread("cannot start the snapshot thread"))?;
         let first_reader = i64::try_from(options.seed >> 2).unwrap_or(1);
-        Ok(Rc::new(Self {
+        let node = Rc::new(Self {
             id: options.id,
             clock: options.clock,
-            directory: RefCell::new(directory),
+            shared,
+            companion,
+            main,
             hosted: RefCell::new(hosted),
             dirty: RefCell::new((0..names.len()).collect()),
             timers: RefCell::default(),
@@ -288,7 +297,9 @@ impl Node {
             stopped: Cell::new(false),
             counts: Counts::default(),
             admission: Admission::new(options.token, jraft).with_filter(options.members_only),
-        }))
+        });
+        node.note_log();
+        Ok(node)
     }
 
     pub(crate) fn begin(self: &Rc<Self>, workers: Workers, dialing: Dialing) {
@@ -298,7 +309,9 @@ impl Node {
         if let Some(filter) = self.admission.filter.clone() {
             tokio::task::spawn_local(address_filter::run(Rc::downgrade(self), filter));
         }
-        if self.clock.with_guard(|_, _| ()).is_some() {
+        if self.main.is_some() {
+            tokio::task::spawn_local(companion::keep_publishing(Rc::downgrade(self)));
+        } else if self.clock.with_guard(|_, _| ()).is_some() {
             self.update_clock_peers();
             tokio::task::spawn_local(clock_exchange::run(Rc::downgrade(self)));
         }
@@ -376,6 +389,7 @@ impl Node {
             self.outboxes.borrow_mut().flush();
             for (lane, job) in self.lanes.iter().zip(jobs) {
                 if !job.is_empty() {
+                    self.note_log();
                     lane.disk.write(job);
                 }
             }
@@ -620,11 +634,16 @@ impl Node {
         });
         if first {
             // Notify the state machines later, because the caller may have borrowed a group.
-            let _ = self.tasks.send(Box::new(move |node: &Rc<Self>| {
-                for hosted in node.hosted.borrow_mut().iter_mut() {
-                    hosted.machine.event(&LogEvent::Failed { why: why.clone() });
-                }
-            }));
+            let companion = self.companion.as_ref().map(|it| &it.tasks);
+            for thread in [&self.tasks].into_iter().chain(companion).chain(&self.main) {
+                let why = why.clone();
+                let _ = thread.send(Box::new(move |node: &Rc<Self>| {
+                    node.responders.borrow_mut().clear();
+                    for hosted in node.hosted.borrow_mut().iter_mut() {
+                        hosted.machine.event(&LogEvent::Failed { why: why.clone() });
+                    }
+                }));
+            }
         }
     }
 
@@ -663,6 +682,7 @@ impl Node {
                 Err(error) => Some((done, error)),
             }
         });
+        self.publish_members();
         if let Some((done, error)) = refused {
             done(Err(error));
         }
@@ -716,7 +736,8 @@ impl Node {
     pub fn entries(&self, group: &str) -> Option<EntryReader> {
         let hosted = &self.hosted.borrow()[self.place_of(group)?];
         let keeps = hosted.snapshots.keeps_entries;
-        keeps.then(|| EntryReader::new(self.lanes[hosted.lane].reader.clone(), hosted.wal_id))
+        let reader = self.lanes[hosted.lane].reader.clone();
+        keeps.then(|| EntryReader::new(reader, hosted.wal_id, &hosted.snapshots.directory))
     }
 
     /// Returns a reader for the write-ahead log that stores a group's entries.

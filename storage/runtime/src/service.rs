@@ -16,9 +16,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::address_filter::MEMBERS;
 use crate::clock_exchange;
+use crate::handle::NodeHandle;
 use crate::node::{Node, Task};
 use crate::peers::{self, PeerError};
-use crate::start::NodeHandle;
 use crate::version::VERSION;
 
 /// Handler for a service request from another node. It runs on the node's thread and must not
@@ -114,7 +114,9 @@ impl Node {
             return self.proposed_elsewhere(content, responder);
         }
         if class == VERSION.as_bytes() {
-            return self.tell_version(content, responder);
+            let log = String::from_utf8_lossy(content);
+            let (name, reply) = (log.to_string(), self.reply_later(responder));
+            return self.on_thread_of(&log, move |node| node.tell_version(&name, reply));
         }
         if class == MEMBERS.as_bytes() {
             let names: Vec<String> = self.member_nodes().iter().map(PeerId::to_string).collect();
@@ -130,11 +132,14 @@ impl Node {
             return responder.send_status(Status::NoProcessor);
         };
         responder.connection().set_may_end_any_time();
-        let reply = ServiceReply {
+        handler(Bytes::copy_from_slice(content), self.reply_later(responder));
+    }
+
+    fn reply_later(&self, responder: Responder) -> ServiceReply {
+        ServiceReply {
             tasks: self.tasks(),
             slot: Some(self.park(responder)),
-        };
-        handler(Bytes::copy_from_slice(content), reply);
+        }
     }
 
     /// Sends `content` to another node's handler for `class`. The returned future does not keep
@@ -159,12 +164,9 @@ impl Node {
             self.malformed("invalid forwarded proposal");
             return responder.send_status(Status::ServerDeserialException);
         };
-        let reply = ServiceReply {
-            tasks: self.tasks(),
-            slot: Some(self.park(responder)),
-        };
-        self.propose(group, command, move |result| {
-            reply.send(write_outcome(result))
+        let (name, reply) = (group.to_owned(), self.reply_later(responder));
+        self.on_thread_of(group, move |node| {
+            node.propose(&name, command, |result| reply.send(write_outcome(result)));
         });
     }
 }
@@ -308,8 +310,8 @@ impl NodeHandle {
         taken: Option<Box<dyn FnOnce() + Send>>,
     ) -> Result<Committed, ProposeError> {
         let (tell, told) = oneshot::channel();
-        let proposed = command.clone();
-        self.run(move |node| {
+        let (host, proposed) = (self.of(group), command.clone());
+        host.run(move |node| {
             let done = Box::new(move |result| drop(tell.send(result)));
             let is_taken = node.propose_as(group, Kind::Command, proposed, done);
             if let Some(taken) = taken.filter(|_| is_taken) {
@@ -322,7 +324,7 @@ impl NodeHandle {
             Err(ProposalError::NotLeader { leader }) => leader,
             Err(ProposalError::Busy) => None,
             Err(error) if error.is_unknown() => {
-                let is_full = self.ask(move |node| node.is_disk_full(group)).await;
+                let is_full = host.ask(move |node| node.is_disk_full(group)).await;
                 let why = if is_full == Some(true) {
                     DISK_FULL
                 } else {
@@ -336,7 +338,7 @@ impl NodeHandle {
             .and_then(|leader| leader.parse().ok())
             .ok_or(ProposeError::NoLeader)?;
         let content = write_proposal(group, &command);
-        match self.call(leader, PROPOSE, content, PROPOSE_TIMEOUT).await {
+        match host.call(leader, PROPOSE, content, PROPOSE_TIMEOUT).await {
             Ok(answer) => read_outcome(answer),
             // An unreachable leader will soon be replaced, so treat this as having no leader.
             Err(ServiceError::NotSent(_)) => Err(ProposeError::NoLeader),

@@ -347,7 +347,7 @@ impl DataFile {
         Self::at(&path)
     }
 
-    fn at(path: &Path) -> io::Result<Self> {
+    pub(crate) fn at(path: &Path) -> io::Result<Self> {
         let file = File::create(path)?;
         let file = BufWriter::with_capacity(1 << 20, file);
         Ok(Self { file, sum: 0 })

@@ -1,4 +1,4 @@
-//! Node startup, and the handle through which other threads reach a node.
+//! Node startup.
 
 use std::collections::HashMap;
 use std::io;
@@ -16,12 +16,14 @@ use diwan_replica::store;
 use diwan_wal::{GroupId, OsDirectory, Recovery, Wal};
 use tokio::sync::{mpsc, watch};
 
+use crate::admission::JraftAddress;
 use crate::clock::NodeClock;
+use crate::companion::{Companion, Shared, Starting};
 use crate::dial::{Dialing, NodeTls};
 use crate::directory::DataDirectory;
-use crate::entries::EntryReader;
 use crate::error::StartError;
 use crate::group::GroupOptions;
+use crate::handle::NodeHandle;
 use crate::handler::{AppHandler, NodeHandler};
 use crate::node::{Node, Task};
 use crate::{clock_exchange, peers, snapshot};
@@ -31,6 +33,7 @@ use crate::{clock_exchange, peers, snapshot};
 const NAMED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Settings of a node.
+#[derive(Clone)]
 pub struct NodeOptions {
     /// ID of the node. It is also the listen address unless `listen` is set.
     pub id: PeerId,
@@ -53,8 +56,12 @@ pub struct NodeOptions {
     /// Rate limit for snapshot transfers, applied separately to sending and fetching. `None` means
     /// unlimited.
     pub snapshot_bytes_per_second: Option<u64>,
-    /// Memory limits for all groups together.
+    /// Memory limits for all groups of a thread together.
     pub limits: diwan_replica::Limits,
+    /// Runs the groups that [keep their entries](GroupOptions::keeps_entries) on a second thread,
+    /// with their own outgoing connections and their own `limits`. A [`Node`] has only the groups of
+    /// its thread, so use [`NodeHandle::of`] to reach a group.
+    pub entries_thread: bool,
     /// Handler for application requests on the node port.
     pub app: Option<AppHandler>,
     /// Seed for timer jitter. It must differ between restarts.
@@ -80,6 +87,7 @@ impl NodeOptions {
             tls: None,
             snapshot_bytes_per_second: None,
             limits: diwan_replica::Limits::default(),
+            entries_thread: false,
             app: None,
             seed: random(),
             clock: NodeClock::default(),
@@ -96,108 +104,56 @@ pub fn random() -> u64 {
     u64::from_ne_bytes(bytes.expect("the system's random source failed").expose())
 }
 
-/// Maximum time that a stopping node waits for its groups to elect new leaders.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Thread-safe handle to a node. The node runs until `stop` is called.
-#[derive(Clone)]
-pub struct NodeHandle {
-    tasks: mpsc::UnboundedSender<Task>,
-    server: Arc<Mutex<Option<Server>>>,
-    failed: watch::Receiver<Option<String>>,
-    stored: Arc<[GroupId]>,
-}
-
-impl NodeHandle {
-    /// Returns whether the data directory contained data for `group` at startup, even if the group
-    /// is no longer hosted.
-    pub fn has_stored(&self, group: &str) -> bool {
-        self.stored.contains(&group_id(group))
-    }
-
-    /// Queues `task` to run on the node's thread.
-    pub fn run(&self, task: impl FnOnce(&Rc<Node>) + Send + 'static) {
-        // The node's thread exits only when the process shuts down.
-        let _ = self.tasks.send(Box::new(task));
-    }
-
-    /// Runs `task` on the node's thread and returns its result, or `None` if the node has stopped.
-    pub async fn ask<T: Send + 'static>(
-        &self,
-        task: impl FnOnce(&Rc<Node>) -> T + Send + 'static,
-    ) -> Option<T> {
-        let (tell, told) = tokio::sync::oneshot::channel();
-        self.run(move |node| {
-            let _ = tell.send(task(node));
-        });
-        told.await.ok()
-    }
-
-    /// See [`Node::entries`].
-    pub async fn entries(&self, group: &'static str) -> Option<EntryReader> {
-        self.ask(move |node| node.entries(group)).await?
-    }
-
-    /// Returns the statistics and the number of open connections of the node port, or `None` after
-    /// `stop`.
-    pub fn connections(&self) -> Option<(Arc<diwan_net::Stats>, usize)> {
-        let server = self.server.lock().unwrap_or_else(PoisonError::into_inner);
-        server
-            .as_ref()
-            .map(|server| (server.stats().clone(), server.connections()))
-    }
-
-    /// Returns the reason for the node's fatal failure, if any.
-    pub fn failure(&self) -> Option<String> {
-        self.failed.borrow().clone()
-    }
-
-    /// Waits until the node fails and returns the reason.
-    pub async fn failed(&self) -> String {
-        match self.failed.clone().wait_for(Option::is_some).await {
-            Ok(why) => why.clone().unwrap_or_default(),
-            Err(_) => "the node's thread has exited".to_owned(),
-        }
-    }
-
-    /// Hands over leadership, closes all connections and stops the node. The data directory is then
-    /// unlocked.
-    pub async fn stop(&self) {
-        let began = Instant::now();
-        let mut waiting = self.ask(|node| node.hand_over_all()).await;
-        // Keep running for a limited time, because the other members may need this node's vote.
-        while let Some(groups) = waiting.filter(|groups| !groups.is_empty())
-            && began.elapsed() < HAND_OVER_TIMEOUT
-        {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-            waiting = self.ask(move |node| node.leaderless(groups)).await;
-        }
-        let server = self
-            .server
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
-        if let Some(server) = server {
-            server.stop(Duration::from_secs(1)).await;
-        }
-        self.ask(|node| node.stop()).await;
-        // The channel closes when the node is dropped. A file read in progress may delay that.
-        let mut failed = self.failed.clone();
-        let gone = async { while failed.changed().await.is_ok() {} };
-        let _ = tokio::time::timeout(Duration::from_secs(2), gone).await;
-    }
-}
-
 /// Resources from which a node is constructed on its own thread.
 pub(crate) struct Seed {
     pub(crate) options: NodeOptions,
-    pub(crate) directory: DataDirectory,
+    pub(crate) shared: Arc<Shared>,
     /// The main write-ahead log, and the one for groups that retain their entries, if any.
     pub(crate) wals: Vec<Wal<OsDirectory>>,
     /// Options, recovered state, snapshot directory and earlier snapshots of each group.
     pub(crate) groups: Vec<(GroupOptions, Start, PathBuf, Vec<SnapshotMeta>)>,
     pub(crate) tasks: mpsc::UnboundedSender<Task>,
     pub(crate) failed: watch::Sender<Option<String>>,
+    pub(crate) companion: Option<Companion>,
+    /// Allowed JRaft addresses of the companion's groups.
+    pub(crate) companion_jraft: Vec<JraftAddress>,
+    /// The main node, if this is the seed of a companion.
+    pub(crate) main: Option<mpsc::UnboundedSender<Task>>,
+}
+
+impl Seed {
+    /// Moves the groups that keep their entries to a companion and starts it, if the options ask for
+    /// that and other groups remain.
+    fn split_off_companion(&mut self) -> Result<Option<Starting>, StartError> {
+        let has_others = self.groups.iter().any(|(group, ..)| !group.keeps_entries);
+        if !self.options.entries_thread || !has_others || self.wals.len() < 2 {
+            return Ok(None);
+        }
+        let groups = self
+            .groups
+            .extract_if(.., |(group, ..)| group.keeps_entries);
+        let (tasks, todo) = mpsc::unbounded_channel();
+        let seed = Self {
+            options: NodeOptions {
+                // The IDs of snapshot readers start at the seed, and must differ between the threads.
+                seed: self.options.seed ^ (1 << 48),
+                members_only: false,
+                ..self.options.clone()
+            },
+            shared: self.shared.clone(),
+            wals: self.wals.split_off(1),
+            groups: groups.collect(),
+            tasks,
+            failed: self.failed.clone(),
+            companion: None,
+            companion_jraft: Vec::new(),
+            main: Some(self.tasks.clone()),
+        };
+        let jraft = seed.groups.iter().flat_map(|(group, ..)| &group.jraft);
+        self.companion_jraft.extend(jraft);
+        self.companion = Some(Companion::new(&seed));
+        Starting::spawn(seed, todo).map(Some)
+    }
 }
 
 /// Starts a node with its groups.
@@ -298,14 +254,19 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     let stored = stored.collect();
     let (tasks, todo) = mpsc::unbounded_channel();
     let (failed, failure) = watch::channel(None);
-    let seed = Seed {
+    let mut seed = Seed {
         options,
-        directory,
+        shared: Shared::new(directory),
         wals: logs.into_iter().map(|(wal, _)| wal).collect(),
         groups: ready,
         tasks: tasks.clone(),
         failed,
+        companion: None,
+        companion_jraft: Vec::new(),
+        main: None,
     };
+    let starting = seed.split_off_companion()?;
+    let companion = seed.companion.clone();
     let (tell, told) = std_mpsc::channel();
     let once = Mutex::new(Some((seed, todo, tell)));
     let factory: HandlerFactory = Arc::new(move || {
@@ -335,10 +296,15 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     let workers = server.workers().clone();
     let handle = NodeHandle {
         tasks,
+        companion,
         server: Arc::new(Mutex::new(Some(server))),
         failed: failure,
         stored,
     };
+    if let Some(Err(error)) = starting.map(|it| it.begin(dialing.clone())) {
+        handle.run(|node| node.stop());
+        return Err(error);
+    }
     handle.run(move |node| node.begin(workers, dialing));
     Ok(handle)
 }

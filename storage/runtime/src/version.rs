@@ -8,13 +8,12 @@ use std::rc::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_bolt::Status;
 use diwan_log::provider::{Kind, Versions};
-use diwan_net::bolt::Responder;
 use diwan_raft::PeerId;
 use tokio::task::JoinSet;
 
 use crate::node::Node;
+use crate::service::ServiceReply;
 
 /// Class of the version query. The request is a log name, and the response is the highest supported
 /// command version as a `u32`.
@@ -97,16 +96,12 @@ impl Node {
     }
 
     /// Responds to a version query. The version is 0 if this node does not have the log.
-    pub(crate) fn tell_version(&self, log: &[u8], mut responder: Responder) {
-        let versions = |log| match self.place_of(log) {
+    pub(crate) fn tell_version(&self, log: &str, reply: ServiceReply) {
+        let versions = match self.place_of(log) {
             Some(place) => Some(self.with_group(place, |hosted| hosted.machine.versions())),
             None => self.guest(log).map(|guest| guest.versions()),
         };
-        let versions = std::str::from_utf8(log).ok().and_then(versions);
         let known = versions.map_or(0, |it| it.program).to_be_bytes();
-        // Four bytes always fit in a frame.
-        let _ = responder.send(Status::Success, &[], |writer| {
-            writer.content().extend_from_slice(&known);
-        });
+        reply.send(Bytes::copy_from_slice(&known));
     }
 }

@@ -17,6 +17,9 @@ use crate::node::Node;
 use crate::peers::node_of;
 
 const PROGRAM: &str = "diwan ";
+/// The timestamp in a companion's pings. The other node's companion responds to them, so a group
+/// does not stay quiescent if only that thread hangs.
+pub(crate) const COMPANION_PING: i64 = -1;
 
 /// Liveness state of the other nodes.
 pub(crate) struct Watch {
@@ -111,7 +114,10 @@ impl Node {
 
     async fn ping(self: Rc<Self>, node: PeerId, sent: Time, timeout: Duration) {
         let ping = Message::PingRequest(PingRequest {
-            send_timestamp: i64::try_from(sent.0 / 1000).unwrap_or(0),
+            send_timestamp: match self.main {
+                Some(_) => COMPANION_PING,
+                None => i64::try_from(sent.0 / 1000).unwrap_or(0),
+            },
         });
         let Ok(pong) = self.ask_member(&node, &ping, timeout).await else {
             return;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use diwan_log::{Command, SnapshotWriter, StateMachine};
 use diwan_raft::PeerId;
-use diwan_runtime::{EntryReader, GroupOptions, NodeHandle, NodeOptions};
+use diwan_runtime::{EntryReader, GroupMetrics, GroupOptions, NodeHandle, NodeOptions};
 
 use crate::support::{WAIT_TIMEOUT, group, names};
 
@@ -62,14 +62,20 @@ fn indexes(answer: &[u8]) -> Vec<u64> {
         .collect()
 }
 
+/// Starts a member. The second one has a single thread, like a node of an earlier release.
 fn start(root: &Path, id: &PeerId, ids: &[PeerId]) -> NodeHandle {
+    start_with(root, id, ids, Some(id) != ids.get(1))
+}
+
+fn start_with(root: &Path, id: &PeerId, ids: &[PeerId], entries_thread: bool) -> NodeHandle {
     let kept = GroupOptions {
         machine: Box::new(|| Box::new(Window::default())),
         keeps_entries: true,
         ..group(GROUP, ids)
     };
     let data = root.join(id.port().to_string());
-    let options = NodeOptions::new(id.clone(), data);
+    let mut options = NodeOptions::new(id.clone(), data);
+    options.entries_thread = entries_thread;
     diwan_runtime::start(options, vec![kept, group("other", ids)]).unwrap()
 }
 
@@ -94,8 +100,8 @@ async fn commit(nodes: &[NodeHandle], keep: u8, text: &str) -> Vec<u64> {
 async fn snapshot(node: &NodeHandle) -> u64 {
     let began = Instant::now();
     loop {
-        node.run(|node| node.snapshot(GROUP));
-        let metrics = node.ask(|node| node.metrics()).await.unwrap();
+        node.of(GROUP).run(|node| node.snapshot(GROUP));
+        let metrics = node.metrics().await.unwrap();
         let kept = &metrics.groups[0];
         if kept.snapshot_index >= kept.status.applied && !kept.snapshot_busy {
             return kept.status.last.index - kept.status.compacted.index;
@@ -226,7 +232,7 @@ async fn a_partly_deleted_snapshot_prevents_a_start_only_if_the_log_begins_with_
     }
     // This entry makes the last truncation durable.
     commit(&nodes, 35, "60").await;
-    let metrics = nodes[0].ask(|node| node.metrics()).await.unwrap();
+    let metrics = nodes[0].metrics().await.unwrap();
     let base = format!("{:020}", metrics.groups[0].status.compacted.index);
     nodes[0].stop().await;
     let data = root.path().join(ids[0].port().to_string());
@@ -289,4 +295,46 @@ async fn a_log_that_is_copied_loses_nothing() {
         commit(&nodes, 0, "").await;
     }
     node.stop().await;
+}
+
+#[tokio::test]
+async fn a_blocked_entries_thread_stops_no_other_group_and_loses_its_leadership() {
+    let root = tempfile::tempdir().unwrap();
+    let ids = names("127.0.0.1", 3);
+    let mut nodes = Vec::from_iter(ids.iter().map(|id| start_with(root.path(), id, &ids, true)));
+    let began = Instant::now();
+    // A member that started empty cannot vote until it has caught up.
+    let leader = loop {
+        let mut kept = Vec::new();
+        for node in &nodes {
+            kept.push(node.metrics().await.unwrap().groups.remove(0));
+        }
+        let votes = |it: &GroupMetrics| it.status.applied > 0 && it.status.catching_up_to.is_none();
+        match kept.iter().position(|it| it.leading) {
+            Some(leader) if kept.iter().all(votes) => break leader,
+            _ => assert!(began.elapsed() < WAIT_TIMEOUT, "{kept:?}"),
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    };
+    nodes.swap(0, leader);
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    nodes[0].of(GROUP).run(move |_| released.recv().unwrap());
+
+    let began = Instant::now();
+    let leads = async |node: &NodeHandle| node.metrics().await.unwrap().groups[0].leading;
+    while !leads(&nodes[1]).await && !leads(&nodes[2]).await {
+        assert!(began.elapsed() < WAIT_TIMEOUT, "no other member leads");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let kept = commit(&nodes[1..], 1, "while blocked").await;
+    while let Err(error) = nodes[0].propose("other", "x".into()).await {
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{error}");
+    }
+
+    release.send(()).unwrap();
+    let log = nodes[0].entries(GROUP).await.unwrap();
+    assert_eq!(read(&log, kept[0]).await, "while blocked");
+    for node in &nodes {
+        node.stop().await;
+    }
 }

@@ -70,8 +70,13 @@ pub struct Fields {
 impl Fields {
     /// Returns the value of a field.
     pub fn get(&self, name: &str) -> Option<&str> {
-        let mut fields = self.iter();
-        fields.find(|(its, _)| *its == name).map(|(_, value)| value)
+        let (text, name, mut start) = (self.text.as_bytes(), name.as_bytes(), 0);
+        let (name_end, end) = self.ends.iter().find(|(name_end, end)| {
+            let own = &text[std::mem::replace(&mut start, *end)..*name_end];
+            // The names in a send request are single letters, so the first byte usually decides.
+            own.first() == name.first() && own == name
+        })?;
+        Some(&self.text[*name_end..*end])
     }
 
     /// Adds a field.
@@ -89,7 +94,20 @@ impl Fields {
         })
     }
 
+    pub(crate) fn without_empty(&self) -> Self {
+        let mut kept = Self::default();
+        for (name, value) in self.iter().filter(|(_, value)| !value.is_empty()) {
+            kept.push(name, value);
+        }
+        kept
+    }
+
     fn push(&mut self, name: &str, value: &str) {
+        if self.ends.is_empty() {
+            // This is enough for a typical send request and for its response.
+            self.text.reserve(256);
+            self.ends.reserve(16);
+        }
         self.text.push_str(name);
         let end = self.text.len();
         self.text.push_str(value);

@@ -9,11 +9,13 @@ mod compression;
 pub mod fuzz;
 pub mod json;
 mod message;
+pub mod name_server;
 mod names;
 mod properties;
 pub mod proto;
 mod route;
 mod share;
+mod signature;
 
 pub use command::{
     COMMAND_BYTES_MAX, Command, Decoded, Fields, Form, FrameError, Language, decode,

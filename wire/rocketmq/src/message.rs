@@ -273,7 +273,11 @@ impl fmt::Display for OffsetId {
         let mut bytes = Vec::with_capacity(28);
         write_host(self.host, &mut bytes);
         bytes.extend(self.offset.to_be_bytes());
-        f.write_str(&hex::encode_upper(bytes))
+        let mut digits = [0; 56];
+        let digits = &mut digits[..2 * bytes.len()];
+        hex::encode_to_slice(bytes, digits).map_err(|_| fmt::Error)?;
+        digits.make_ascii_uppercase();
+        f.write_str(std::str::from_utf8(digits).map_err(|_| fmt::Error)?)
     }
 }
 

@@ -42,16 +42,35 @@ pub mod key {
 
 /// The properties of a message, in wire order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Properties(Vec<(String, String)>);
+pub struct Properties {
+    /// The encoded properties.
+    text: String,
+    /// End offsets of each name and value in `text`.
+    ends: Vec<(usize, usize)>,
+}
 
 impl Properties {
     /// Parses encoded properties, skipping entries that have no name or no separator.
     pub fn read(text: &str) -> Self {
-        Self(
-            pairs(text)
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .collect(),
-        )
+        Self::of(pairs(text), text.len() + 1)
+    }
+
+    fn of<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>, bytes: usize) -> Self {
+        let mut properties = Self {
+            text: String::with_capacity(bytes),
+            ends: Vec::new(),
+        };
+        pairs.for_each(|(name, value)| properties.push(name, value));
+        properties
+    }
+
+    fn push(&mut self, name: &str, value: &str) {
+        self.text.push_str(name);
+        let name_end = self.text.len();
+        self.text.push(AFTER_NAME);
+        self.text.push_str(value);
+        self.ends.push((name_end, self.text.len()));
+        self.text.push(AFTER_VALUE);
     }
 
     /// Returns the value of one property from an encoded string, without allocating.
@@ -62,8 +81,16 @@ impl Properties {
 
     /// Returns the value of a property.
     pub fn get(&self, name: &str) -> Option<&str> {
-        let found = self.0.iter().find(|(its, _)| its == name);
-        found.map(|(_, value)| &**value)
+        let (name_end, end) = self.ends[self.position(name)?];
+        Some(&self.text[name_end + 1..end])
+    }
+
+    fn position(&self, name: &str) -> Option<usize> {
+        let mut start = 0;
+        self.ends.iter().position(|(name_end, end)| {
+            let start = std::mem::replace(&mut start, end + 1);
+            self.text.as_bytes()[start..*name_end] == *name.as_bytes()
+        })
     }
 
     /// Sets a property. Separator characters are removed from the value, because they would corrupt
@@ -73,37 +100,34 @@ impl Properties {
         if value.contains([AFTER_NAME, AFTER_VALUE]) {
             value.retain(|one| one != AFTER_NAME && one != AFTER_VALUE);
         }
-        match self.0.iter_mut().find(|(its, _)| its == name) {
-            Some((_, known)) => *known = value,
-            None => self.0.push((name.to_owned(), value)),
-        }
+        let Some(at) = self.position(name) else {
+            return self.push(name, &value);
+        };
+        let pairs = self.iter().enumerate();
+        let pairs = pairs.map(|(nth, pair)| if nth == at { (name, &*value) } else { pair });
+        *self = Self::of(pairs, self.text.len() + value.len());
     }
 
     /// Removes a property and returns its value.
     pub fn remove(&mut self, name: &str) -> Option<String> {
-        let place = self.0.iter().position(|(its, _)| its == name)?;
-        Some(self.0.remove(place).1)
+        let (at, value) = (self.position(name)?, self.get(name)?.to_owned());
+        let others = self.iter().take(at).chain(self.iter().skip(at + 1));
+        *self = Self::of(others, self.text.len());
+        Some(value)
     }
 
     /// Returns all names and values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().map(|(name, value)| (&**name, &**value))
+        let mut start = 0;
+        self.ends.iter().map(move |(name_end, end)| {
+            let start = std::mem::replace(&mut start, end + 1);
+            (&self.text[start..*name_end], &self.text[name_end + 1..*end])
+        })
     }
 
     /// Encodes the properties as a string.
     pub fn write(&self) -> String {
-        let bytes = self
-            .0
-            .iter()
-            .map(|(name, value)| name.len() + value.len() + 2);
-        let mut text = String::with_capacity(bytes.sum());
-        for (name, value) in &self.0 {
-            text.push_str(name);
-            text.push(AFTER_NAME);
-            text.push_str(value);
-            text.push(AFTER_VALUE);
-        }
-        text
+        self.text.clone()
     }
 }
 

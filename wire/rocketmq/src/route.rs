@@ -6,6 +6,8 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
+use crate::name_server::Queues;
+
 /// A broker with its addresses. Broker ID 0 is the master, which accepts writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Broker {
@@ -18,6 +20,18 @@ pub struct Broker {
 }
 
 impl Broker {
+    pub(crate) fn read(broker: &Value) -> Option<Self> {
+        let text = |value: &Value| value.as_str().map(str::to_owned);
+        let addresses = broker["brokerAddrs"].as_object()?.iter();
+        let addresses =
+            addresses.filter_map(|(number, address)| Some((number.parse().ok()?, text(address)?)));
+        Some(Self {
+            name: text(&broker["brokerName"])?,
+            cluster: text(&broker["cluster"]).unwrap_or_default(),
+            addresses: addresses.collect(),
+        })
+    }
+
     /// Appends the broker as JSON.
     ///
     /// Unless `standard` is set, the keys of the addresses are unquoted numbers, which is the only
@@ -50,21 +64,18 @@ pub struct Route {
 }
 
 impl Route {
+    /// Adds a broker with its queues.
+    pub fn add(&mut self, broker: Broker, Queues { read, write, perm }: Queues) {
+        self.queues.push((broker.name.clone(), read, write, perm));
+        self.brokers.push(broker);
+    }
+
     /// Parses a route from a response body, or returns `None` if it is malformed.
     pub fn read(body: &[u8]) -> Option<Self> {
         let body = crate::json::read(body).ok()?;
         let text = |value: &Value| value.as_str().map(str::to_owned);
         let number = |value: &Value| u32::try_from(value.as_u64()?).ok();
-        let brokers = body["brokerDatas"].as_array()?.iter().map(|broker| {
-            let addresses = broker["brokerAddrs"].as_object()?.iter();
-            let addresses = addresses
-                .filter_map(|(number, address)| Some((number.parse().ok()?, text(address)?)));
-            Some(Broker {
-                name: text(&broker["brokerName"])?,
-                cluster: text(&broker["cluster"]).unwrap_or_default(),
-                addresses: addresses.collect(),
-            })
-        });
+        let brokers = body["brokerDatas"].as_array()?.iter().map(Broker::read);
         let queues = body["queueDatas"].as_array()?.iter().map(|queue| {
             Some((
                 text(&queue["brokerName"])?,

@@ -5,7 +5,8 @@
 //! mqload --pid PID [--broker 127.0.0.1:10911] [--bytes 128] [--batch 64] [--connections 4] [--in-flight 8] [--seconds 10]
 //! mqload --pid PID --consume --rate 10000      end-to-end latency, with one consumer per queue
 //! mqload --pid PID --fill 10000000 --queues 1000
-//! mqload --until-served                        time until a starting node responds
+//! mqload --pid PID --topic NAME --replay       reads a topic from its beginning, repeatedly
+//! mqload --until-served                        time until a starting node commits a write
 //! ```
 
 use std::io::{self, Read as _, Write as _};
@@ -54,10 +55,16 @@ struct Arguments {
     /// Also consume the messages
     #[arg(long)]
     consume: bool,
+    /// Name of the topic [default: a new one]
+    #[arg(long)]
+    topic: Option<String>,
+    /// Send nothing, and read the topic from its beginning repeatedly
+    #[arg(long, requires = "topic")]
+    replay: bool,
     /// Send this many messages and exit
     #[arg(long)]
     fill: Option<u64>,
-    /// Wait until the node responds, and print the time that took
+    /// Wait until the node commits a write, and print the time that took
     #[arg(long)]
     until_served: bool,
     /// Sign every request with the access key `load` and this secret
@@ -260,7 +267,10 @@ fn consume(shared: &Shared, queue: u32) -> io::Result<()> {
             ("queueId", queue.to_string()),
             ("queueOffset", offset.clone()),
             ("maxMsgNums", "32".to_owned()),
-            ("sysFlag", "2".to_owned()),
+            (
+                "sysFlag",
+                if shared.arguments.replay { "0" } else { "2" }.to_owned(),
+            ),
             ("suspendTimeoutMillis", "1000".to_owned()),
         ];
         let (answer, body) = connection.ask(code::PULL_MESSAGE, &fields)?;
@@ -273,7 +283,9 @@ fn consume(shared: &Shared, queue: u32) -> io::Result<()> {
             shared.received.fetch_add(1, Relaxed);
             at += bytes;
         }
-        if let Some(next) = answer.fields.get("nextBeginOffset") {
+        if shared.arguments.replay && answer.code == response::PULL_NOT_FOUND {
+            "0".clone_into(&mut offset);
+        } else if let Some(next) = answer.fields.get("nextBeginOffset") {
             next.clone_into(&mut offset);
         }
     }
@@ -301,15 +313,26 @@ fn main() -> ExitCode {
     }
 }
 
+fn create_topic(arguments: &Arguments, topic: &str) -> io::Result<()> {
+    let fields = [
+        ("topic", topic.to_owned()),
+        ("readQueueNums", arguments.queues.to_string()),
+        ("writeQueueNums", arguments.queues.to_string()),
+        ("perm", "6".to_owned()),
+    ];
+    let (created, _) = Connection::open(arguments)?.ask(code::UPDATE_AND_CREATE_TOPIC, &fields)?;
+    match created.code {
+        response::SUCCESS => Ok(()),
+        _ => Err(io::Error::other(created.remark.unwrap_or_default())),
+    }
+}
+
 fn until_served(arguments: &Arguments) -> Result<(), String> {
     let began = Instant::now();
-    let route = [("topic", "TBW102".to_owned())];
     while began.elapsed() < Duration::from_secs(600) {
-        let asked = Connection::open(arguments)
-            .and_then(|mut connection| connection.ask(code::GET_ROUTEINFO_BY_TOPIC, &route));
-        if asked.is_ok() {
+        if create_topic(arguments, "restarted").is_ok() {
             println!(
-                "first response after {:.0} ms",
+                "first write after {:.0} ms",
                 began.elapsed().as_secs_f64() * 1e3
             );
             return Ok(());
@@ -324,17 +347,9 @@ fn until_served(arguments: &Arguments) -> Result<(), String> {
 
 fn run(arguments: Arguments) -> Result<(), String> {
     let failed = |error: io::Error| format!("{}: {error}", arguments.broker);
-    let topic = format!("load-{}", std::process::id());
-    let queues = arguments.queues.to_string();
-    let fields = [
-        ("topic", topic.clone()),
-        ("readQueueNums", queues.clone()),
-        ("writeQueueNums", queues),
-        ("perm", "6".to_owned()),
-    ];
-    let made = Connection::open(&arguments)
-        .and_then(|mut connection| connection.ask(code::UPDATE_AND_CREATE_TOPIC, &fields));
-    made.map_err(failed)?;
+    let new_topic = || format!("load-{}", std::process::id());
+    let topic = arguments.topic.clone().unwrap_or_else(new_topic);
+    create_topic(&arguments, &topic).map_err(failed)?;
     let shared = Arc::new(Shared {
         arguments: arguments.clone(),
         topic,
@@ -345,7 +360,7 @@ fn run(arguments: Arguments) -> Result<(), String> {
         arrivals: Mutex::new(Histogram::new()),
     });
     let mut consumers = Vec::new();
-    if arguments.consume {
+    if arguments.consume || arguments.replay {
         for queue in 0..arguments.queues {
             let shared = shared.clone();
             consumers.push(thread::spawn(move || consume(&shared, queue)));
@@ -354,6 +369,7 @@ fn run(arguments: Arguments) -> Result<(), String> {
     let cpu = process::cpu_us(arguments.pid)?;
     let began = Instant::now();
     let producers: Vec<_> = (0..arguments.connections)
+        .filter(|_| !arguments.replay)
         .map(|number| {
             let shared = shared.clone();
             thread::spawn(move || produce(&shared, number))
@@ -372,6 +388,13 @@ fn run(arguments: Arguments) -> Result<(), String> {
     let passed = began.elapsed().as_secs_f64();
     consumers.into_iter().try_for_each(join)?;
     let cpu = process::cpu_us(arguments.pid)? - cpu;
+    if arguments.replay {
+        println!(
+            "{:.0} messages/s read",
+            shared.received.load(Relaxed) as f64 / passed
+        );
+        return Ok(());
+    }
     let sent = shared.sent.load(Relaxed);
     let quantiles = |all: &Mutex<Histogram>| {
         let all = all.lock().unwrap_or_else(PoisonError::into_inner);

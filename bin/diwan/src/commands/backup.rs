@@ -10,6 +10,7 @@ use clap::Args;
 use diwan_admin::node::BackupQuery;
 use diwan_admin_client::{Address, Request};
 use diwan_backup::{Head, Total};
+use diwan_objects::{Bucket, Location};
 use diwan_raft::PeerId;
 use diwan_terminal::time::format_time;
 use diwan_terminal::{columns, progress};
@@ -20,7 +21,7 @@ use crate::options::admin_address;
 
 #[derive(Args)]
 pub(super) struct Backup {
-    /// File to write, or to read with --verify; `-` is standard output or standard input
+    /// File or s3://BUCKET/KEY to write, or to read with --verify; `-` is standard output or standard input
     file: PathBuf,
     /// Read an existing backup and verify all its checksums
     #[arg(long)]
@@ -39,7 +40,7 @@ pub(super) struct Backup {
 
 #[derive(Args)]
 pub(super) struct Restore {
-    /// Backup file; `-` is standard input
+    /// Backup file or s3://BUCKET/KEY; `-` is standard input
     file: PathBuf,
     /// Data directory to create; it must be empty or absent
     #[arg(long, value_name = "DIR")]
@@ -65,9 +66,13 @@ impl Run for Backup {
             let summary = self.download(io::stdout())?;
             eprintln!("{}", describe("Wrote the backup.", summary, self.json));
         } else {
+            let summary = match object(&self.file)? {
+                Some(object) => self.upload(&object)?,
+                None => self.save()?,
+            };
             println!(
                 "{}",
-                describe(&format!("Wrote {file}."), self.save()?, self.json)
+                describe(&format!("Wrote {file}."), summary, self.json)
             );
         }
         Ok(ExitCode::SUCCESS)
@@ -94,6 +99,21 @@ impl Backup {
             .and_then(|()| File::open(directory.unwrap_or(Path::new(".")))?.sync_all())
             .map_err(named)?;
         Ok(summary)
+    }
+
+    /// Writes an object, which appears only if the backup is complete, and reads it back.
+    fn upload(&self, object: &Bucket) -> Result<(Head, Total)> {
+        // The stream is received inside a runtime, where the blocking upload must not run.
+        let (mut reader, writer) = io::pipe()?;
+        let mut upload = object.upload("");
+        let sender = std::thread::spawn(move || io::copy(&mut reader, &mut upload).map(|_| upload));
+        let downloaded = self.download(writer);
+        let upload = sender
+            .join()
+            .or(Err("the upload of the backup crashed"))??;
+        downloaded?;
+        upload.finish()?;
+        Ok(diwan_backup::verify(open("Verifying", &self.file)?)?)
     }
 
     /// Copies the node's backup stream to `out`, and verifies it on another thread.
@@ -135,11 +155,29 @@ impl Run for Restore {
     }
 }
 
+/// Returns a client for the object that `path` names, or `None` if it names a file.
+fn object(path: &Path) -> Result<Option<Bucket>> {
+    let Some(url) = path.to_str().filter(|it| Location::is_url(it)) else {
+        return Ok(None);
+    };
+    let location: Location = url.parse()?;
+    if location.is_root() {
+        return Err("the URL must name an object, as in s3://BUCKET/diwan.backup".into());
+    }
+    Ok(Some(Bucket::open(location)?))
+}
+
 /// Opens a backup. Reading it advances a progress bar.
 fn open(label: &str, path: &Path) -> Result<Box<dyn Read>> {
     if path == Path::new("-") {
         return Ok(Box::new(
             progress::bytes(label, None).wrap_read(io::stdin()),
+        ));
+    }
+    if let Some(object) = object(path)? {
+        let download = object.download("")?;
+        return Ok(Box::new(
+            progress::bytes(label, Some(download.size())).wrap_read(download),
         ));
     }
     let file = File::open(path).map_err(|error| format!("{}: {error}", path.display()))?;

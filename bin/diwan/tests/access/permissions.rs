@@ -384,7 +384,7 @@ fn send_command(fixture: &Fixture, client: &mut remoting::Client, code: i32, cal
 #[tokio::test]
 async fn rocketmq_commands_accept_exactly_the_listed_callers() {
     let mut fixture = Fixture::start().await;
-    let constants = read("wire/rocketmq/src/codes.rs");
+    let constants = read("wire/rocketmq/src/codes.rs") + &read("wire/rocketmq/src/name_server.rs");
     let constants = constants
         .lines()
         .filter_map(|line| line.split_once(": i32 = "));

@@ -29,7 +29,10 @@ impl Client {
     /// Sends a request without waiting for the response.
     pub fn say(&mut self, code: i32, fields: &[(&'static str, &str)], body: &[u8]) {
         let mut command = Command::request(code, 7);
-        command.form = Form::Binary;
+        // The binary header has only 16 bits for the code.
+        if i16::try_from(code).is_ok() {
+            command.form = Form::Binary;
+        }
         for (name, value) in fields {
             command.fields.add(name, value);
         }

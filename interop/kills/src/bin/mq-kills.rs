@@ -1,5 +1,6 @@
 //! Repeatedly kills the leader of a message queue cluster while messages are sent and consumed. The
-//! disks lose unsynced writes. No acknowledged message may be lost.
+//! disks lose unsynced writes. No acknowledged message may be lost, neither for a consumer that
+//! keeps up nor for one that reads the sealed segments afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -12,7 +13,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 use diwan_kills::node::{Node, address, cluster};
 use diwan_kills::rewind::Losses;
-use diwan_mq_client::{Consumer, Message, MqOptions, Producer};
+use diwan_mq_client::{Consumer, Message, MqError, MqOptions, Producer};
 use diwan_sim::Random;
 
 /// Kills the leader of three nodes while messages are sent, and checks the messages that a consumer
@@ -36,6 +37,9 @@ struct Arguments {
     /// Number of messages in flight
     #[arg(long, default_value_t = 16)]
     in_flight: u32,
+    /// Object storage to which the nodes move their sealed segments, as `s3://BUCKET/PREFIX`
+    #[arg(long)]
+    tier: Option<String>,
     /// Random seed
     #[arg(long)]
     seed: Option<u64>,
@@ -46,6 +50,8 @@ const TOPIC: &str = "kills";
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// One kill in this many is a power failure of all nodes.
 const POWER_FAILS_EVERY: u32 = 10;
+/// Size of every 16th message. It makes the nodes seal a segment every few seconds.
+const LARGE_BYTES: usize = 256 << 10;
 
 /// The messages that were acknowledged to producers and delivered to the consumer.
 #[derive(Default)]
@@ -81,19 +87,64 @@ fn main() -> ExitCode {
 async fn send(producer: Producer, seen: Arc<MessageRecord>) {
     while !seen.stops.load(Relaxed) {
         let number = seen.next.fetch_add(1, Relaxed);
-        match producer.send(Message::new(TOPIC, number.to_string())).await {
+        let bytes = if number.is_multiple_of(16) {
+            LARGE_BYTES
+        } else {
+            0
+        };
+        let body = format!("{number}{}", " ".repeat(bytes));
+        match producer.send(Message::new(TOPIC, body)).await {
             Ok(_) => drop(lock(&seen.acknowledged).insert(number)),
             Err(_) => drop(seen.refused.fetch_add(1, Relaxed)),
         }
     }
 }
 
+/// Starts a consumer of `group` that counts its messages in `seen`.
+async fn consume(
+    group: &str,
+    options: MqOptions,
+    seen: Arc<MessageRecord>,
+) -> Result<Consumer, MqError> {
+    Consumer::start(group, options, [(TOPIC, "*")], move |message| {
+        let seen = seen.clone();
+        async move {
+            let digits = message.body.split(|byte| *byte == b' ').next();
+            let number: u64 = std::str::from_utf8(digits.unwrap_or_default())?.parse()?;
+            *lock(&seen.consumed).entry(number).or_default() += 1;
+            Ok(())
+        }
+    })
+    .await
+}
+
+/// Waits until every acknowledged message has been consumed.
+fn until_consumed(nodes: &[Node], seen: &MessageRecord, consumer: &str) -> Result<(), String> {
+    let began = Instant::now();
+    while !seen.lost().is_empty() && began.elapsed() < 2 * WAIT_TIMEOUT {
+        thread::sleep(Duration::from_millis(50));
+    }
+    let (lost, acknowledged) = (seen.lost(), lock(&seen.acknowledged).len());
+    let (count, some) = (lost.len(), &lost[..lost.len().min(10)]);
+    if lost.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "{count} of {acknowledged} acknowledged messages did not reach {consumer}, such as {some:?}\n{}",
+        last_words(nodes)
+    ))
+}
+
 fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
     let mut random = Random::new(seed);
     let place = (&*arguments.place, arguments.port);
+    let tier = arguments.tier.as_ref();
+    let tier = tier.map_or_else(String::new, |url| {
+        format!("tier = {url:?}\ntier_local_mb = 0\n")
+    });
     let config = |port| {
         format!(
-            "[mq]\nname_server = \"{}\"\nbroker = \"{}\"\ngrpc = \"{}\"\n[wal]\nsegment_bytes = {}\n",
+            "[mq]\nname_server = \"{}\"\nbroker = \"{}\"\ngrpc = \"{}\"\n{tier}[wal]\nsegment_bytes = {}\n",
             address(port + 2),
             address(port + 3),
             address(port + 4),
@@ -119,16 +170,7 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
         for _ in 0..arguments.in_flight {
             senders.push(tokio::spawn(send(producer.clone(), seen.clone())));
         }
-        let consumed = seen.clone();
-        Consumer::start("kills", options, [(TOPIC, "*")], move |message| {
-            let consumed = consumed.clone();
-            async move {
-                let number: u64 = std::str::from_utf8(&message.body)?.parse()?;
-                *lock(&consumed.consumed).entry(number).or_default() += 1;
-                Ok(())
-            }
-        })
-        .await
+        consume("kills", options.clone(), seen.clone()).await
     });
     let consumer = consumer.map_err(|error| error.to_string())?;
     until_accepted(&nodes, &seen)?;
@@ -167,27 +209,34 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
             .block_on(sender)
             .map_err(|error| error.to_string())?;
     }
-    let began = Instant::now();
-    while !seen.lost().is_empty() && began.elapsed() < 2 * WAIT_TIMEOUT {
-        thread::sleep(Duration::from_millis(50));
-    }
-    let lost = seen.lost();
+    until_consumed(&nodes, &seen, "the running consumer")?;
     runtime.block_on(consumer.stop());
     let acknowledged = lock(&seen.acknowledged).len();
-    if !lost.is_empty() {
-        let (count, some) = (lost.len(), &lost[..lost.len().min(10)]);
+    let counts = std::mem::take(&mut *lock(&seen.consumed));
+    let twice: u32 = counts.values().map(|count| count - 1).sum();
+    let replay = runtime.block_on(consume("replay", options, seen.clone()));
+    let replay = replay.map_err(|error| error.to_string())?;
+    until_consumed(&nodes, &seen, "a consumer that starts at the beginning")?;
+    runtime.block_on(replay.stop());
+    let [local_mb, tiered_mb] = ["diwan_mq_segment_bytes", "diwan_mq_tiered_bytes"].map(|name| {
+        nodes
+            .iter()
+            .map(|node| node.metric(name) >> 20)
+            .max()
+            .unwrap_or(0)
+    });
+    if arguments.tier.is_some() && tiered_mb == 0 {
         return Err(format!(
-            "{count} of {acknowledged} acknowledged messages did not arrive, such as {some:?}\n{}",
+            "no segment reached the tier\n{}",
             last_words(&nodes)
         ));
     }
     pauses.sort_unstable();
-    let twice: u32 = lock(&seen.consumed).values().map(|count| count - 1).sum();
     let (middle, longest) = (pauses.get(pauses.len() / 2), pauses.last());
     Ok(format!(
         "{killed} kills, {acknowledged} acknowledged messages: none lost, {twice} duplicates, \
          {} failed sends; failover median {:.0?}, max {:.2?}; of {} unsynced sectors {} were \
-         lost",
+         lost; segments have {local_mb} MiB on disk and {tiered_mb} MiB in the tier",
         seen.refused.load(Relaxed),
         middle.copied().unwrap_or_default(),
         longest.copied().unwrap_or_default(),

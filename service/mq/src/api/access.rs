@@ -4,7 +4,7 @@
 //! Sources: apache/rocketmq:client/src/main/java/org/apache/rocketmq/acl/common/AclUtils.java,
 //! apache/rocketmq-clients:java/client/src/main/java/org/apache/rocketmq/client/java/rpc/Signature.java
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use base64::Engine as _;
@@ -15,7 +15,14 @@ use jiff::tz::TimeZone;
 
 use super::signed_date;
 
-type Known = HashMap<String, Arc<QueueKey>>;
+type Known = HashMap<String, Definition>;
+
+#[derive(Debug)]
+struct Definition {
+    key: Arc<QueueKey>,
+    /// The permissions as the operator wrote them, such as `send:orders-*`.
+    permissions: Vec<String>,
+}
 
 /// The queue's access keys with their secrets and permissions. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -92,7 +99,13 @@ impl Users {
         let keys = lines.into_iter().map(|(name, definition)| {
             let key = QueueKey::parse(&definition)
                 .map_err(|error| format!("invalid access key {name}: {error}"))?;
-            Ok((name, Arc::new(key)))
+            // The first word is the secret.
+            let permissions = definition.split_whitespace().skip(1);
+            let definition = Definition {
+                key: Arc::new(key),
+                permissions: permissions.map(str::to_owned).collect(),
+            };
+            Ok((name, definition))
         });
         keys.collect()
     }
@@ -101,6 +114,16 @@ impl Users {
     /// configured.
     pub(super) fn is_open(&self) -> bool {
         self.known.is_empty() && self.others.is_none()
+    }
+
+    /// Returns the permissions of each access key.
+    pub(super) fn permissions(&self) -> BTreeMap<String, Vec<String>> {
+        let others = self.others.as_ref().map(|others| others.read());
+        let others = others.map(|others| others.unwrap_or_else(PoisonError::into_inner));
+        // A static key takes precedence, so it is inserted last.
+        let all = others.iter().flat_map(|it| it.iter()).chain(&*self.known);
+        all.map(|(name, it)| (name.clone(), it.permissions.clone()))
+            .collect()
     }
 
     fn verified<'a>(
@@ -112,9 +135,9 @@ impl Users {
         let other = || {
             let others = self.others.as_ref()?.read();
             let others = others.unwrap_or_else(PoisonError::into_inner);
-            others.get(name).cloned()
+            others.get(name).map(|it| it.key.clone())
         };
-        let user = self.known.get(name).cloned().or_else(other);
+        let user = self.known.get(name).map(|it| it.key.clone()).or_else(other);
         let user = user.filter(|key| key.has_signed(parts, signature));
         user.ok_or_else(|| {
             AuthError::InvalidToken.counted();

@@ -13,7 +13,7 @@ use diwan_admin::server::{Call, Handlers, Reply};
 use diwan_admin::{ApiError, Empty, ErrorCode, Order};
 use diwan_rocketmq::check_topic;
 
-use super::{ChangeError, Messages};
+use super::{ChangeError, Messages, system_topics};
 use crate::state::{Broker, Command, Rejection, TopicConfig};
 
 const SORT_FIELDS: [&str; 4] = ["name", "queues", "messages", "type"];
@@ -92,10 +92,11 @@ async fn topics(messages: Messages, call: Call) -> Reply<TopicList> {
     let (query, wanted) = (call.list()?, call.query::<TopicQuery>()?);
     let order = Order::parse(&wanted.sort, &SORT_FIELDS)?;
     in_all_logs(&messages, move |states| {
-        let matches = states.iter().flat_map(Broker::topics).filter(|(name, _)| {
-            wanted
-                .system
-                .is_none_or(|system| system == name.starts_with('%'))
+        let matches = states.iter().flat_map(Broker::topics);
+        let matches = matches.filter(|(name, topic)| {
+            let is_system = name.starts_with('%') || system_topics::is_system(topic);
+            wanted.system.is_none_or(|system| system == is_system)
+                && !system_topics::is_unused(topic)
                 && query.matches(name)
         });
         let mut rows: Vec<Row<'_>> = matches
@@ -190,6 +191,7 @@ async fn put_topic(messages: Messages, call: Call) -> Reply<Empty> {
         (config.read_queues, config.write_queues) = (queues.max(config.read_queues), queues);
     }
     config.perm = new.perm.unwrap_or(config.perm);
+    config.attributes.remove(system_topics::SYSTEM_ATTRIBUTE);
     if let Some(kind) = new.kind {
         if !["NORMAL", "FIFO", "DELAY", "TRANSACTION", "MIXED"].contains(&&*kind) {
             return Err(ApiError::invalid(format!(

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use diwan_rocketmq::Command;
 use tokio::sync::{mpsc, oneshot};
 
-use super::filter::{Filter, UnsupportedFilter};
+use super::filter::{Filter, FilterError};
 use crate::state::Name;
 
 /// A request from the server to a client, with an optional channel for the client's response.
@@ -57,13 +57,15 @@ impl Link {
 pub(super) struct Subscription {
     pub(super) kind: String,
     pub(super) expression: String,
-    pub(super) filter: Result<Filter, UnsupportedFilter>,
+    pub(super) filter: Result<Filter, FilterError>,
+    /// The client's version of the subscription, which increases with each change.
+    pub(super) version: Option<i64>,
 }
 
 /// A consumer's subscriptions and settings, as reported in its heartbeat.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Consumer {
-    pub(super) subscriptions: BTreeMap<String, Subscription>,
+    pub(super) subscriptions: BTreeMap<String, Arc<Subscription>>,
     /// The `consumeType` from the heartbeat, which distinguishes pull from push consumers.
     pub(super) kind: String,
     pub(super) model: String,
@@ -75,6 +77,8 @@ pub(super) struct Member {
     pub(super) link: Arc<Link>,
     pub(super) language: &'static str,
     pub(super) version: i32,
+    /// Time of the last heartbeat, in milliseconds since the Unix epoch.
+    pub(super) heartbeat_ms: u64,
     /// Consumer settings, or `None` for a producer.
     pub(super) consumer: Option<Consumer>,
 }
@@ -173,18 +177,23 @@ impl Clients {
             .unwrap_or_default()
     }
 
-    /// Returns the filter with which the consumer on connection `link` subscribes to a topic.
-    pub(super) fn filter(
+    /// Returns the producers of all groups, by group and client ID.
+    pub(super) fn all_producers(&self) -> HashMap<Name, BTreeMap<String, Member>> {
+        self.lock().producers.clone()
+    }
+
+    /// Returns the subscription to a topic of the consumer on connection `link`.
+    pub(super) fn subscription(
         &self,
         group: &str,
         link: u64,
         topic: &str,
-    ) -> Option<Result<Filter, UnsupportedFilter>> {
+    ) -> Option<Arc<Subscription>> {
         let known = self.lock();
         let mut members = known.consumers.get(group)?.values();
         let member = members.find(|member| member.link.id == link)?;
         let subscriptions = &member.consumer.as_ref()?.subscriptions;
-        Some(subscriptions.get(topic)?.filter.clone())
+        subscriptions.get(topic).cloned()
     }
 
     /// Returns whether the consumer on connection `link` is in broadcasting mode, in which it reads

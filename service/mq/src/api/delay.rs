@@ -1,55 +1,142 @@
 //! Delayed delivery: delay levels, timer properties and recall handles.
 
+use std::fmt;
+use std::str::FromStr;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use diwan_rocketmq::{Properties, key};
 
 use crate::state::{DeliveryTime, GroupConfig};
 
-/// Delay of each RocketMQ delay level in milliseconds, starting with level 1.
-///
-/// Source:
-/// apache/rocketmq:store/src/main/java/org/apache/rocketmq/store/config/MessageStoreConfig.java
-/// (`messageDelayLevel`)
-pub(super) const LEVELS_MS: [u64; 18] = [
-    1_000, 5_000, 10_000, 30_000, 60_000, 120_000, 180_000, 240_000, 300_000, 360_000, 420_000,
-    480_000, 540_000, 600_000, 1_200_000, 1_800_000, 3_600_000, 7_200_000,
+/// Level of a message's first retry. Each further retry uses the next level.
+const FIRST_RETRY_LEVEL: u32 = 3;
+/// Maximum number of delay levels.
+const LEVELS_MAX: usize = 1_000;
+/// The units of a delay, with their length in milliseconds, from the longest to the shortest.
+const UNITS: [(char, u64); 4] = [
+    ('d', 86_400_000),
+    ('h', 3_600_000),
+    ('m', 60_000),
+    ('s', 1_000),
 ];
 
-/// Returns the delay of a level in milliseconds. Level 0 has no delay, and levels above the highest
-/// use the highest.
-pub(super) fn of_level(level: u32) -> u64 {
-    let place = (level as usize).min(LEVELS_MS.len());
-    place.checked_sub(1).map_or(0, |place| LEVELS_MS[place])
+/// The delay of each delay level, parsed from the syntax of RocketMQ's `messageDelayLevel`.
+///
+/// The node that receives a request converts the level to milliseconds. The log never contains a
+/// level, so replicas agree even if their settings differ.
+///
+/// Source:
+/// apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/schedule/ScheduleMessageService.java
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DelayLevels {
+    /// Delays in milliseconds, starting with level 1. The list is not empty.
+    delays_ms: Vec<u64>,
 }
 
-impl GroupConfig {
-    /// Returns the backoff in milliseconds for a message that has been retried `times` times. Uses
-    /// the group's retry policy, or RocketMQ's default delay levels if it has none.
-    pub(super) fn retry_after_ms(&self, times: u32) -> u64 {
-        let place = (times as usize).min(self.retry_ms.len().saturating_sub(1));
-        let own = self.retry_ms.get(place).copied();
-        own.unwrap_or_else(|| of_level(times.saturating_add(3)))
+/// Error for an invalid list of delay levels.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DelayLevelsError {
+    /// The list is empty or too long.
+    #[error("expected 1 to {LEVELS_MAX} delays separated by spaces, but found {0}")]
+    Count(usize),
+    /// One delay is invalid.
+    #[error(
+        "level {level} has the invalid delay {text:?}: use a whole number followed by s, m, h or d"
+    )]
+    Delay {
+        /// Number of the level, starting at 1.
+        level: usize,
+        /// The invalid delay.
+        text: String,
+    },
+}
+
+impl FromStr for DelayLevels {
+    type Err = DelayLevelsError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let count = text.split_whitespace().count();
+        if !(1..=LEVELS_MAX).contains(&count) {
+            return Err(DelayLevelsError::Count(count));
+        }
+        let delays = (1..).zip(text.split_whitespace()).map(|(level, text)| {
+            let delay_ms = UNITS.iter().find_map(|(unit, unit_ms)| {
+                let number: u32 = text.strip_suffix(*unit)?.parse().ok()?;
+                Some(u64::from(number) * unit_ms)
+            });
+            delay_ms.ok_or_else(|| DelayLevelsError::Delay {
+                level,
+                text: text.to_owned(),
+            })
+        });
+        let delays_ms = delays.collect::<Result<_, _>>()?;
+        Ok(Self { delays_ms })
     }
 }
 
-/// Returns the delivery time that a message's properties specify.
-pub(super) fn due(properties: &Properties) -> DeliveryTime {
-    let number = |name| {
-        properties
-            .get(name)
-            .and_then(|value| value.parse::<u64>().ok())
-    };
-    if let Some(level) = number(key::DELAY_LEVEL).filter(|level| *level > 0) {
-        return DeliveryTime::After(of_level(u32::try_from(level).unwrap_or(u32::MAX)));
+impl fmt::Display for DelayLevels {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let delays = self.delays_ms.iter().filter_map(|ms| {
+            let (unit, unit_ms) = UNITS.iter().find(|(_, unit_ms)| ms % unit_ms == 0)?;
+            Some(format!("{}{unit}", ms / unit_ms))
+        });
+        out.write_str(&delays.collect::<Vec<_>>().join(" "))
     }
-    let at = number(key::TIMER_DELIVER_MS).map(DeliveryTime::At);
-    let after_ms = || number(key::TIMER_DELAY_MS).map(DeliveryTime::After);
-    let after_sec = || {
-        let sec = number(key::TIMER_DELAY_SEC)?;
-        Some(DeliveryTime::After(sec.saturating_mul(1_000)))
-    };
-    at.or_else(after_ms).or_else(after_sec).unwrap_or_default()
+}
+
+impl DelayLevels {
+    /// Returns the delay of a level in milliseconds. Level 0 has no delay, and levels above the
+    /// highest use the highest.
+    pub(super) fn delay_ms(&self, level: u32) -> u64 {
+        let count = (level as usize).min(self.delays_ms.len());
+        self.delays_ms[..count].last().copied().unwrap_or(0)
+    }
+
+    /// Returns the backoff before each of a group's retries, in milliseconds. The last value applies
+    /// to all further retries. The delay levels apply if the group has no retry policy.
+    pub(super) fn backoffs_ms<'a>(&'a self, group: &'a GroupConfig) -> &'a [u64] {
+        if group.retry_ms.is_empty() {
+            let first = (FIRST_RETRY_LEVEL as usize).min(self.delays_ms.len());
+            &self.delays_ms[first - 1..]
+        } else {
+            &group.retry_ms
+        }
+    }
+
+    /// Returns the backoff in milliseconds for a message that has been retried `times` times.
+    pub(super) fn retry_after_ms(&self, group: &GroupConfig, times: u32) -> u64 {
+        let backoffs = self.backoffs_ms(group);
+        backoffs[(times as usize).min(backoffs.len() - 1)]
+    }
+
+    /// Returns the delivery time that a message's properties specify.
+    ///
+    /// Source for the order of precedence:
+    /// apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/util/HookUtils.java
+    pub(super) fn due(&self, properties: &Properties) -> DeliveryTime {
+        let number = |name| properties.get(name)?.parse::<u64>().ok();
+        let level = number(key::DELAY_LEVEL).filter(|level| *level > 0);
+        let delay_ms = level
+            .map(|level| self.delay_ms(u32::try_from(level).unwrap_or(u32::MAX)))
+            .or_else(|| Some(number(key::TIMER_DELAY_SEC)?.saturating_mul(1_000)))
+            .or_else(|| number(key::TIMER_DELAY_MS));
+        match delay_ms {
+            Some(ms) => DeliveryTime::After(ms),
+            None => number(key::TIMER_DELIVER_MS).map_or(DeliveryTime::Now, DeliveryTime::At),
+        }
+    }
+}
+
+/// Rewrites the properties of a delayed message for its delivery.
+///
+/// A delay level stays, as in RocketMQ. A relative timer becomes the time at which it was due, so
+/// that a consumer that forwards the message does not start the timer again.
+pub(super) fn mark_delivered(properties: &mut Properties, due_ms: u64) {
+    let timers = [key::TIMER_DELAY_MS, key::TIMER_DELAY_SEC].map(|name| properties.remove(name));
+    if timers.iter().any(Option::is_some) || properties.get(key::TIMER_DELIVER_MS).is_some() {
+        properties.set(key::TIMER_DELIVER_MS, due_ms.to_string());
+    }
 }
 
 /// Builds the handle with which a producer can recall a delayed message before it is delivered.
@@ -76,6 +163,43 @@ pub(super) fn read_recall_handle(handle: &str) -> Option<(String, u64, String)> 
 mod tests {
     use super::*;
 
+    const DEFAULT: &str = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h";
+
+    fn levels(text: &str) -> DelayLevels {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn custom_levels_are_parsed_or_rejected_with_the_reason() {
+        assert_eq!(levels(DEFAULT).to_string(), DEFAULT);
+        let custom = levels(" 90s  2d ");
+        let delays = [0, 1, 2, 3].map(|level| custom.delay_ms(level));
+        assert_eq!(delays, [0, 90_000, 172_800_000, 172_800_000]);
+        assert_eq!(custom.backoffs_ms(&GroupConfig::new("g")), [172_800_000]);
+        for (text, message) in [
+            ("", "but found 0"),
+            (&*"1s ".repeat(LEVELS_MAX + 1), "but found 1001"),
+            ("1s 5", "level 2 has the invalid delay \"5\""),
+            ("1s,5s", "level 1"),
+            ("500ms", "level 1"),
+            ("-1s", "level 1"),
+            ("1s 99999999999d", "level 2"),
+            ("1é", "level 1"),
+        ] {
+            let error = text.parse::<DelayLevels>().unwrap_err().to_string();
+            assert!(error.contains(message), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_forwarded_timer_message_is_not_delayed_again() {
+        let mut properties = Properties::read("TIMER_DELAY_SEC\u{1}2\u{2}");
+        mark_delivered(&mut properties, 77);
+        assert_eq!(levels(DEFAULT).due(&properties), DeliveryTime::At(77));
+        properties.set(key::TIMER_DELAY_MS, "9");
+        assert_eq!(levels(DEFAULT).due(&properties), DeliveryTime::After(9));
+    }
+
     #[test]
     fn levels_come_before_timers() {
         for (text, due) in [
@@ -90,7 +214,11 @@ mod tests {
             ("TIMER_DELIVER_MS\u{1}5\u{2}", DeliveryTime::At(5)),
             ("TIMER_DELAY_MS\u{1}x\u{2}", DeliveryTime::Now),
         ] {
-            assert_eq!(super::due(&Properties::read(text)), due, "{text:?}");
+            assert_eq!(
+                levels(DEFAULT).due(&Properties::read(text)),
+                due,
+                "{text:?}"
+            );
         }
     }
 
@@ -102,8 +230,8 @@ mod tests {
             ..usual.clone()
         };
         for (times, as_usual, as_it_says) in [(0, 10_000, 7), (1, 30_000, 9), (99, 7_200_000, 9)] {
-            assert_eq!(usual.retry_after_ms(times), as_usual);
-            assert_eq!(own.retry_after_ms(times), as_it_says);
+            assert_eq!(levels(DEFAULT).retry_after_ms(&usual, times), as_usual);
+            assert_eq!(levels(DEFAULT).retry_after_ms(&own, times), as_it_says);
         }
     }
 

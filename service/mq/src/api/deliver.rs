@@ -1,57 +1,31 @@
-//! Reading messages from the log for delivery, and adding their delivery state to them.
+//! Reading messages for delivery, and adding their delivery state to them.
 
-use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_rocketmq::{Message, OffsetId, Properties, key, sys_flag};
 use tokio::time::sleep;
 
-use super::Messages;
-use crate::state::{Copied, DeliveryTime, Half, Location, Name, Position, StoredMessage, Target};
+use super::message::{PROPERTIES_BYTES_MAX, REGION};
+use super::{Messages, delay};
+use crate::segment::{Access, SegmentError, Store};
+use crate::state::{
+    Copied, DeliveryTime, Half, Location, Name, Position, Segment, StoredMessage, Target,
+};
 
 /// Maximum size of the cache of recently read log entries, in bytes.
-const CACHE_BYTES: usize = 16 << 20;
+pub(super) const CACHE_BYTES: usize = 16 << 20;
 /// Maximum number of attempts to read a log entry. An entry that is committed on other nodes may
 /// not be on this node's disk yet.
 const WRITE_ATTEMPTS: u32 = 200;
 const WRITE_PAUSE: Duration = Duration::from_millis(5);
 
-type Entry = (u64, Bytes);
+/// The store time and the content of a log entry.
+pub(super) type Entry = (u64, Bytes);
 
-/// Cache of recently read log entries. The oldest entry is evicted first.
-#[derive(Default)]
-pub(super) struct Cache(Mutex<Cached>);
-
-#[derive(Default)]
-struct Cached {
-    by_index: HashMap<u64, Entry>,
-    order: VecDeque<u64>,
-    bytes: usize,
-}
-
-impl Cache {
-    fn lock(&self) -> MutexGuard<'_, Cached> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn add(&self, index: u64, entry: &Entry) {
-        let mut cached = self.lock();
-        if cached.by_index.insert(index, entry.clone()).is_none() {
-            cached.order.push_back(index);
-            cached.bytes += entry.1.len();
-        }
-        while cached.bytes > CACHE_BYTES
-            && let Some(oldest) = cached.order.pop_front()
-        {
-            let gone = cached.by_index.remove(&oldest);
-            cached.bytes -= gone.map_or(0, |(_, entry)| entry.len());
-        }
-    }
-}
+type SegmentRead<T> = fn(&Store, &Segment, Position, Access) -> Result<Option<T>, SegmentError>;
 
 /// A message prepared for delivery to a consumer.
 #[derive(Clone, Debug)]
@@ -61,6 +35,8 @@ pub(super) struct Delivered {
     pub(super) offset: u64,
     pub(super) place: Position,
     pub(super) stored_ms: u64,
+    /// Delivery time of a delayed message, in milliseconds since the Unix epoch.
+    pub(super) due_ms: Option<u64>,
     pub(super) reconsume_times: u32,
     pub(super) sys_flag: i32,
     pub(super) properties: Properties,
@@ -68,9 +44,22 @@ pub(super) struct Delivered {
 }
 
 impl Delivered {
+    /// Returns the store time that RocketMQ clients see. RocketMQ stores a delayed message again
+    /// when it is due.
+    pub(super) fn client_stored_ms(&self) -> u64 {
+        self.due_ms.unwrap_or(0).max(self.stored_ms)
+    }
+
     /// Appends the message to `out` in the encoding of the remoting protocol.
     pub(super) fn write(&self, store_host: SocketAddr, out: &mut Vec<u8>) {
         let is_committed = self.sys_flag & sys_flag::TRANSACTION == sys_flag::COMMIT;
+        let mut properties = self.properties.write();
+        // Java consumers record a trace only for a message that has a region.
+        let region = [key::REGION, "\u{1}", REGION, "\u{2}"];
+        let bytes = properties.len() + region.iter().map(|part| part.len()).sum::<usize>();
+        if bytes <= PROPERTIES_BYTES_MAX && self.properties.get(key::REGION).is_none() {
+            properties.extend(region);
+        }
         let message = Message {
             topic: &self.topic,
             queue_id: self.queue as i32,
@@ -80,11 +69,11 @@ impl Delivered {
             sys_flag: self.sys_flag,
             born_ms: self.message.born_ms as i64,
             born_host: self.message.born_host,
-            stored_ms: self.stored_ms as i64,
+            stored_ms: self.client_stored_ms() as i64,
             store_host,
             reconsume_times: self.reconsume_times as i32,
             prepared_offset: if is_committed { self.place.offset() } else { 0 },
-            properties: &self.properties.write(),
+            properties: &properties,
             body: &self.message.body,
         };
         message.write(out);
@@ -100,16 +89,14 @@ impl Messages {
     /// `None` if this node does not have the entry within about a second.
     pub(super) async fn entry(&self, index: u64) -> io::Result<Option<Entry>> {
         let inner = &self.0;
-        if let Some(entry) = inner.cache.lock().by_index.get(&index) {
-            return Ok(Some(entry.clone()));
+        if let Some(entry) = inner.cache.get(&index) {
+            return Ok(Some(entry));
         }
         for _ in 0..WRITE_ATTEMPTS {
-            let entries = inner.log.entries.clone();
-            // The read may block on the disk.
-            let read = tokio::task::spawn_blocking(move || entries(index)).await;
-            if let Some((log_ms, entry)) = read.map_err(io::Error::other)?? {
-                let entry = (self.state().lock().stored_ms(index, log_ms), entry);
-                inner.cache.add(index, &entry);
+            let log = inner.log.clone();
+            if let Some((time, entry)) = inner.readers.disk.run(move || log.read(index)).await?? {
+                let entry = (self.state().lock().stored_ms(index, time.0 / 1_000), entry);
+                inner.cache.add(index, entry.clone(), entry.1.len());
                 return Ok(Some(entry));
             }
             sleep(WRITE_PAUSE).await;
@@ -117,36 +104,46 @@ impl Messages {
         Ok(None)
     }
 
-    /// Reads the entry that holds a message's bytes. Returns `None` if the message has been
-    /// deleted, or if this node does not have the entry yet.
-    async fn entry_of(&self, place: Position) -> io::Result<Option<(Location, Entry)>> {
+    /// Reads a message with `from_log` or `from_segment`, depending on its location. Returns `None`
+    /// if the message has been deleted, or if this node does not have it yet.
+    async fn read_stored<T: Send + 'static>(
+        &self,
+        place: Position,
+        from_log: fn(u64, StoredMessage) -> T,
+        from_segment: SegmentRead<T>,
+    ) -> io::Result<Option<T>> {
         let locate = || self.state().lock().locate(place);
         while let Some(location) = locate() {
-            if let Some(entry) = self.entry(location.index).await? {
-                return Ok(Some((location, entry)));
-            }
-            // The message may have been copied forward, and its old entry deleted, since `locate`.
-            if locate() == Some(location) {
-                break;
+            let found = match location {
+                Location::Log { index, at } => match self.entry(index).await? {
+                    Some((ms, entry)) => {
+                        return Ok(StoredMessage::read(&entry, at).map(|it| from_log(ms, it)));
+                    }
+                    None => Ok(None),
+                },
+                Location::Segment(segment, origin) => {
+                    let read =
+                        move |store: &Store, access| from_segment(store, &segment, origin, access);
+                    self.in_store(read).await?
+                }
+            };
+            // The message may have moved to a segment or to the tier since it was located.
+            if matches!(found, Ok(Some(_))) || locate() == Some(location) {
+                return found.map_err(|error| self.failed_read(error));
             }
         }
         Ok(None)
     }
 
     /// Reads a message and its store time in milliseconds since the Unix epoch.
-    async fn stored(&self, place: Position) -> io::Result<Option<(u64, StoredMessage)>> {
-        let Some((Location { index, at }, (entry_ms, entry))) = self.entry_of(place).await? else {
-            return Ok(None);
-        };
-        let message = StoredMessage::read(&entry, at).ok_or_else(|| {
-            io::Error::other(format!("entry {index} has no message at byte {at}"))
-        })?;
-        Ok(Some((message.stored_ms.unwrap_or(entry_ms), message)))
+    pub(super) async fn stored(&self, place: Position) -> io::Result<Option<(u64, StoredMessage)>> {
+        self.read_stored(place, |ms, message| (ms, message), Store::message)
+            .await
     }
 
     /// Returns the store time of a message in milliseconds since the Unix epoch.
     pub(super) async fn stored_ms(&self, place: Position) -> io::Result<Option<u64>> {
-        Ok(self.stored(place).await?.map(|(ms, _)| ms))
+        self.read_stored(place, |ms, _| ms, Store::stored_ms).await
     }
 
     /// Returns the copy record if `place` refers to a retry or dead-letter copy of a message.
@@ -179,17 +176,13 @@ impl Messages {
             flags = flags & !sys_flag::TRANSACTION | sys_flag::COMMIT;
             properties.remove(key::TRANSACTION);
         }
-        if message.due != DeliveryTime::Now {
-            for name in [
-                key::DELAY_LEVEL,
-                key::TIMER_DELAY_MS,
-                key::TIMER_DELAY_SEC,
-                key::TIMER_DELIVER_MS,
-            ] {
-                // Remove the delay, so that a consumer that forwards the message does not delay it
-                // again.
-                properties.remove(name);
-            }
+        let due_ms = match message.due {
+            DeliveryTime::Now => None,
+            DeliveryTime::After(ms) => Some(stored_ms.saturating_add(ms)),
+            DeliveryTime::At(ms) => Some(ms),
+        };
+        if let Some(due_ms) = due_ms {
+            delay::mark_delivered(&mut properties, due_ms);
         }
         if properties.get(key::REPLY_TO_CLIENT).is_some() {
             // The consumer derives the name of the reply topic from this cluster name.
@@ -211,6 +204,8 @@ impl Messages {
             properties.set(key::RETRY_TOPIC, &*origin);
             properties.set(key::ORIGIN_MESSAGE_ID, id.to_string());
             if copied.is_dead {
+                // A dead letter that is forwarded to its topic must not wait for its level again.
+                properties.remove(key::DELAY_LEVEL);
                 properties.set(key::DEAD_TOPIC, origin);
                 properties.set(key::DEAD_MESSAGE_ID, id.to_string());
             }
@@ -221,6 +216,7 @@ impl Messages {
             offset,
             place,
             stored_ms,
+            due_ms,
             reconsume_times,
             sys_flag: flags,
             properties,
@@ -263,10 +259,7 @@ impl Messages {
         if index > newest || index == 0 {
             return Ok(None);
         }
-        let Some((location, (_, entry))) = self.entry_of(first).await? else {
-            return Ok(None);
-        };
-        let Some(message) = StoredMessage::read(&entry, location.at) else {
+        let Some((_, message)) = self.stored(first).await? else {
             return Ok(None);
         };
         let topic = match self.origin(place) {
@@ -277,13 +270,9 @@ impl Messages {
         let found = if is_waiting {
             Some((message.queue, 0))
         } else {
-            let topic = self.state().lock().topic(&topic).cloned();
-            // Queue 0 holds retry and dead-letter copies, and messages whose own queue no longer
-            // existed when they arrived.
-            [message.queue, 0].into_iter().find_map(|number| {
-                let queue = topic.as_ref()?.queue(number)?;
-                Some((number, queue.find(place, index)?))
-            })
+            let name = topic.clone();
+            let found = self.look_up(move |reader| reader.find(Some(&name), place));
+            found.await?.map(|found| (found.queue, found.offset))
         };
         match found {
             Some((queue, offset)) => self.message(&topic, queue, offset, place).await,

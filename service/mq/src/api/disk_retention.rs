@@ -19,11 +19,13 @@ const KEEP_MS_MIN: u64 = 60_000;
 /// Interval between deletions of consumed messages while free space is below the reserve.
 const EXPIRE_EVERY: Duration = Duration::from_secs(5);
 
-/// Returns the free and total bytes of the file system that contains `folder`.
+/// Returns the free and total bytes of the file system that contains `folder`. As in `df` and in
+/// RocketMQ, the total does not include free blocks that the file system reserves.
 pub(super) fn room(folder: &Path) -> Option<(u64, u64)> {
     let disk = rustix::fs::statvfs(folder).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-    Some((bytes(disk.f_bavail), bytes(disk.f_blocks)))
+    let used = disk.f_blocks.saturating_sub(disk.f_bfree);
+    Some((bytes(disk.f_bavail), bytes(used + disk.f_bavail)))
 }
 
 /// Returns whether free space is low enough to reject sends.
@@ -94,7 +96,10 @@ impl Messages {
                 // matches.
                 let _ = self.0.host.submit(Command::Room { node, is_short }).await;
             }
-            if is_short && expired.is_none_or(|at| at.elapsed() >= EXPIRE_EVERY) {
+            if is_short
+                && self.expires_early()
+                && expired.is_none_or(|at| at.elapsed() >= EXPIRE_EVERY)
+            {
                 expired = Some(Instant::now());
                 self.expire_consumed(KEEP_MS_MIN).await;
             }
@@ -138,7 +143,7 @@ impl Messages {
             let used = room(data)
                 .and_then(|(free, all)| (100 * all.saturating_sub(free)).checked_div(all));
             match used {
-                Some(share) if share > *share_max => {
+                Some(share) if share > *share_max && self.expires_early() => {
                     // Halve the retention time on each pass, so that the oldest messages are
                     // deleted first and no more are deleted than necessary.
                     sooner_ms = (sooner_ms / 2).max(KEEP_MS_MIN);
@@ -154,6 +159,12 @@ impl Messages {
                 _ => sooner_ms = usual_ms,
             }
         }
+    }
+
+    /// Returns whether a full disk shortens the retention time. With a tier it does not, because
+    /// the oldest messages are not on the disk.
+    fn expires_early(&self) -> bool {
+        !self.0.store.has_tier()
     }
 
     async fn oldest_topic(&self) -> Option<Name> {
@@ -200,9 +211,9 @@ impl Messages {
         };
         self.delete_expired(rule).await;
         // Disk space is freed only when a snapshot lets the log be truncated. From log version 4
-        // on, the compactor requests that snapshot.
+        // on, sealing requests that snapshot.
         if !self.state().lock().has_version_4() {
-            (self.0.log.shorten)();
+            self.0.log.shorten();
         }
     }
 }

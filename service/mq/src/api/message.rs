@@ -13,6 +13,9 @@ pub(super) const BODY_BYTES_MAX: usize = 4 << 20;
 /// 16-bit integer.
 pub(super) const PROPERTIES_BYTES_MAX: usize = 32_767;
 
+/// Region that is reported to clients. They copy it into their message traces.
+pub(super) const REGION: &str = "DefaultRegion";
+
 /// A message received from a producer and not yet stored.
 #[derive(Clone, Debug)]
 pub(super) struct Outgoing {

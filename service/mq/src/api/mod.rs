@@ -7,13 +7,14 @@ mod access;
 mod admin;
 mod check;
 mod clients;
-mod compactor;
 mod delay;
 mod deliver;
 mod disk_retention;
+mod federation;
 mod filter;
 mod gather;
 mod grpc;
+mod index;
 mod lag;
 mod leader;
 mod logs;
@@ -21,40 +22,48 @@ mod message;
 mod offsets;
 mod peers;
 mod produce;
+mod read_ahead;
+mod readers;
 mod remoting;
 mod route;
 mod scan;
 mod signed_date;
+mod statistics;
+mod storage;
+mod system_topics;
 mod take;
 mod waiters;
 
 use std::io;
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use diwan_log::ProposalError;
 use diwan_net::admission::Admission;
 use diwan_net::{PortPolicy, Server, ServerOptions, ServerTls, WithoutTls, Workers, listen};
+use diwan_role::RetainedEntries;
 use diwan_service_host::{Host, OnChange, Options, SubmitError};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::segment::{Cache, Store, Tier};
 use crate::state::{
     Addresses, Broker, Checks, Command, CommandResult, Event, Name, Rejection, checksum,
 };
 use clients::Clients;
-use deliver::{Cache, Delivered};
+use deliver::Delivered;
 use waiters::Waiters;
 
 pub use access::Users;
 pub use admin::ADMIN_BODY_BYTES_MAX;
+pub use delay::{DelayLevels, DelayLevelsError};
+pub use federation::Federation;
+pub(crate) use filter::fuzz_filter;
 pub use lag::Lag;
+pub use storage::Usage;
 
 /// Maximum time that a change waits for a leader. It is shorter than the clients' 3 s timeout.
 const SUBMIT_TIMEOUT: Duration = Duration::from_millis(2_500);
@@ -64,26 +73,6 @@ const EXPIRE_EVERY: Duration = Duration::from_secs(60);
 /// Idle timeout of client connections. Clients send a heartbeat every 30 s, and RocketMQ also
 /// disconnects them after two minutes.
 const IDLE: Duration = Duration::from_secs(120);
-
-/// Function that reads a log entry. It returns the entry's time in milliseconds since the Unix
-/// epoch, and its encoded commands.
-pub type Entries = Arc<dyn Fn(u64) -> io::Result<Option<(u64, Bytes)>> + Send + Sync>;
-
-/// The indexes after which a log can be truncated, in ascending order.
-pub type TruncationPoints = Pin<Box<dyn Future<Output = Vec<u64>> + Send>>;
-
-/// Direct access to the log's storage, for reading messages and for compaction.
-#[derive(Clone)]
-pub struct EntryLog {
-    /// Reads an entry by index.
-    pub entries: Entries,
-    /// Requests a snapshot, after which the log deletes the entries that are no longer referenced.
-    pub shorten: Arc<dyn Fn() + Send + Sync>,
-    /// Returns the index of the last deleted entry, followed by the index of each later snapshot.
-    pub truncation_points: Arc<dyn Fn() -> TruncationPoints + Send + Sync>,
-    /// Returns the disk space of a range of entries, in bytes.
-    pub disk_bytes: Arc<dyn Fn(Range<u64>) -> u64 + Send + Sync>,
-}
 
 /// The allow list and TLS of each port of the queue.
 #[derive(Clone, Debug, Default)]
@@ -121,6 +110,10 @@ pub struct Settings {
     pub broker_name: String,
     /// Cluster name reported to clients, together with [`Settings::broker_name`].
     pub cluster: String,
+    /// Registration with external name servers, and of other brokers.
+    pub federation: Federation,
+    /// The delay of each delay level.
+    pub delay_levels: DelayLevels,
     /// Whether sending to an unknown topic creates it.
     pub creates_topics: bool,
     /// Retention time of messages.
@@ -132,6 +125,8 @@ pub struct Settings {
     pub reserve_bytes: u64,
     /// Size of a log segment, in bytes.
     pub segment_bytes: u64,
+    /// Size of the newest tiered segments that also stay on the local disk, in bytes.
+    pub tier_local_bytes: u64,
     /// Whether expired messages are deleted even if a consumer group has not consumed them.
     pub even_unconsumed: bool,
     /// Whether to keep expired messages in queues where no consumer group has an offset.
@@ -154,14 +149,14 @@ pub enum ChangeError {
     /// The log did not accept the change, or the outcome is unknown.
     #[error("{0}")]
     Log(#[from] SubmitError),
-    /// A message could not be read from the log.
+    /// A message could not be read.
     #[error("{0}")]
     Read(String),
 }
 
 impl From<io::Error> for ChangeError {
     fn from(error: io::Error) -> Self {
-        tracing::error!(%error, "cannot read a message from the log");
+        tracing::error!(%error, "cannot read a message");
         Self::Read(error.to_string())
     }
 }
@@ -195,15 +190,20 @@ fn changed(
 struct Inner {
     host: Host<Broker>,
     settings: Settings,
+    /// Name of the system topic to which consumers address their replies.
+    reply_topic: String,
     clients: Clients,
     grpc: grpc::Clients,
     silent: peers::Silent,
     waiters: Arc<Waiters>,
-    log: EntryLog,
-    cache: Cache,
-    scans: Arc<Semaphore>,
-    usage: compactor::Usage,
-    traffic: lag::Traffic,
+    log: Arc<dyn RetainedEntries>,
+    store: Arc<Store>,
+    /// Recently read log entries, by index.
+    cache: Cache<u64, deliver::Entry>,
+    readers: readers::Readers,
+    usage: storage::SharedUsage,
+    statistics: statistics::Statistics,
+    filters: filter::FilterCounters,
     is_short_of_room: AtomicBool,
     /// Number of messages rejected because of low disk space.
     refused_for_room: AtomicU64,
@@ -227,7 +227,12 @@ pub struct Messages(Arc<Inner>);
 
 impl Messages {
     /// Starts the service. Its background tasks run on the current thread's runtime.
-    pub fn start(options: Options<Broker>, settings: Settings, log: EntryLog) -> Self {
+    pub fn start(
+        options: Options<Broker>,
+        settings: Settings,
+        log: Arc<dyn RetainedEntries>,
+        tier: Option<Arc<dyn Tier>>,
+    ) -> Self {
         let waiters = Arc::new(Waiters::default());
         let leader = Arc::new(Mutex::new(None));
         let options = leader::watch(options, settings.node.clone(), leader.clone());
@@ -246,16 +251,19 @@ impl Messages {
         let messages = Self(Arc::new(Inner {
             host,
             store_host: Mutex::new(advertised.unwrap_or(settings.broker)),
+            reply_topic: format!("{}_REPLY_TOPIC", settings.cluster),
             settings,
             clients: Clients::default(),
             grpc: grpc::Clients::default(),
             silent: peers::Silent::default(),
             waiters,
+            store: Arc::new(Store::new(log.attachments().to_owned(), tier)),
             log,
-            cache: Cache::default(),
-            scans: Arc::new(Semaphore::new(scan::CONCURRENT_MAX)),
-            usage: compactor::Usage::default(),
-            traffic: lag::Traffic::default(),
+            cache: Cache::new(deliver::CACHE_BYTES),
+            readers: readers::Readers::default(),
+            usage: Mutex::default(),
+            statistics: statistics::Statistics::default(),
+            filters: filter::FilterCounters::default(),
             is_short_of_room: AtomicBool::new(false),
             refused_for_room: AtomicU64::new(0),
             not_kept: AtomicU64::new(0),
@@ -267,11 +275,13 @@ impl Messages {
             servers: Mutex::default(),
         }));
         tokio::spawn(messages.clone().present());
+        tokio::spawn(messages.clone().keep_system_topics());
+        tokio::spawn(messages.clone().sample_statistics());
         tokio::spawn(messages.clone().look_for_others());
         tokio::spawn(messages.clone().expire());
         tokio::spawn(messages.clone().watch_room());
-        tokio::spawn(messages.clone().watch_log_size());
-        tokio::spawn(messages.clone().copy_forward());
+        tokio::spawn(messages.clone().keep_sealing());
+        tokio::spawn(messages.clone().keep_collecting());
         tokio::spawn(check::run(messages.clone(), to_check));
         messages
     }
@@ -417,6 +427,7 @@ impl Messages {
     }
 
     async fn make_topic(&self, name: &Name, queues: u32) -> Result<(), ChangeError> {
+        self.ensure_system_topic(name).await;
         // The topic may have just been created on another node, so catch up with the leader.
         self.read().await;
         if self.state().lock().topic(name).is_some() {

@@ -1,7 +1,7 @@
 //! Searching offsets by time, and resetting a consumer group's offsets.
 
 use super::{ChangeError, Messages};
-use crate::state::{Command, Name, Position, Rejection};
+use crate::state::{Command, Name, Rejection};
 
 /// Returns the first offset whose message entered the queue at or after `from_ms`, or the end of
 /// the queue if there is none.
@@ -11,13 +11,12 @@ pub(super) async fn by_time(
     number: u32,
     from_ms: i64,
 ) -> std::io::Result<u64> {
-    let look = |offset: Option<u64>| -> (u64, u64, Option<Position>) {
+    let bounds = || {
         let state = messages.state().lock();
         let queue = state.topic(topic).and_then(|topic| topic.queue(number));
-        let place = queue.and_then(|queue| Some(queue.get(offset?)?.place));
-        queue.map_or((0, 0, None), |queue| (queue.first(), queue.next(), place))
+        queue.map_or((0, 0), |queue| (queue.first(), queue.next()))
     };
-    let (mut low, mut high, _) = look(None);
+    let (mut low, mut high) = bounds();
     let Ok(from_ms) = u64::try_from(from_ms) else {
         return Ok(high);
     };
@@ -31,14 +30,9 @@ pub(super) async fn by_time(
     high = late.map_or(high, |late| late.clamp(low, high));
     while low < high {
         let middle = low + (high - low) / 2;
-        let (first, _, place) = look(Some(middle));
-        let ms = match place {
-            Some(place) => messages.stored_ms(place).await?,
-            None => None,
-        };
-        match ms {
+        match messages.time_at(topic, number, middle).await? {
             Some(ms) if ms >= from_ms => high = middle,
-            _ => low = (middle + 1).max(first.min(high)),
+            _ => low = (middle + 1).max(bounds().0.min(high)),
         }
     }
     Ok(low)

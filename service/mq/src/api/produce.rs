@@ -5,13 +5,28 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use diwan_rocketmq::{Properties, key};
 use diwan_service_host::{Early, Service as _, SubmitError};
+use tokio::time::Instant;
 
 use super::message::Outgoing;
 use super::{ChangeError, Messages, SUBMIT_TIMEOUT, changed, route};
 use crate::state::{
-    Broker, Command, CommandResult, Content, DeliveryTime, NewMessage, Put, Rejection, Stored,
-    checksum, key_checksum,
+    Broker, Command, CommandResult, Content, DeliveryTime, Name, NewMessage, Put, QUEUES_MAX,
+    Rejection, Stored, checksum, key_checksum,
 };
+
+/// Maximum number of indexed keys per message. A trace message has the ID and the keys of every
+/// message that it describes.
+const KEYS_MAX: usize = 2_048;
+
+/// The settings of a topic that determine where and how a message is stored.
+#[derive(Clone, Copy)]
+struct Destination {
+    write_queues: u32,
+    /// Number of queues that accept messages. It includes the queues that are only read, because
+    /// producers with an older route still send to them.
+    open_queues: u32,
+    is_async: bool,
+}
 
 /// Result of storing one message.
 pub(super) struct SendResult {
@@ -75,6 +90,10 @@ impl Messages {
         messages: Vec<Outgoing>,
         log: &impl Submit,
     ) -> Result<Vec<SendResult>, ChangeError> {
+        let Some(topic) = messages.first().map(|message| message.topic.clone()) else {
+            return Ok(Vec::new());
+        };
+        let started = Instant::now();
         let (count, bytes) = (
             messages.len(),
             messages.iter().map(|message| message.body.len()).sum(),
@@ -82,10 +101,10 @@ impl Messages {
         let sent = if self.is_full() {
             Err(Rejection::DiskFull.into())
         } else {
-            self.store(messages, log).await
+            self.store(&topic, messages, log).await
         };
         match &sent {
-            Ok(_) => self.count_in(bytes),
+            Ok(_) => self.count_in(&topic, count, bytes, started),
             Err(ChangeError::Refused(Rejection::DiskFull)) => {
                 let refused = &self.0.refused_for_room;
                 refused.fetch_add(count as u64, Relaxed);
@@ -95,23 +114,64 @@ impl Messages {
         sent
     }
 
+    fn destination(&self, name: &Name) -> Result<Destination, Rejection> {
+        let state = self.state().lock();
+        let topic = state.topic(name);
+        let config = &topic
+            .ok_or_else(|| Rejection::NoTopic(name.clone()))?
+            .config;
+        Ok(Destination {
+            write_queues: config.write_queues,
+            open_queues: if state.has_version_4() {
+                config.queues()
+            } else {
+                config.write_queues
+            },
+            is_async: config.is_async(),
+        })
+    }
+
+    /// Moves messages whose queue does not exist to one that does. Their producer has a route from
+    /// before the topic was shrunk or recreated.
+    async fn redirect(
+        &self,
+        name: &Name,
+        messages: &mut [Outgoing],
+    ) -> Result<Destination, Rejection> {
+        // The producer's route may instead be newer than this node's state.
+        self.read().await;
+        let destination = self.destination(name)?;
+        if destination.write_queues == 0 {
+            return Err(Rejection::NotWritable(name.clone()));
+        }
+        for queue in messages.iter_mut().filter_map(|it| it.queue.as_mut()) {
+            if *queue >= QUEUES_MAX {
+                return Err(Rejection::NoQueue {
+                    topic: name.clone(),
+                    queue: *queue,
+                    queues: destination.write_queues,
+                });
+            } else if *queue >= destination.open_queues {
+                *queue %= destination.write_queues;
+            }
+        }
+        Ok(destination)
+    }
+
     async fn store(
         &self,
-        messages: Vec<Outgoing>,
+        name: &Name,
+        mut messages: Vec<Outgoing>,
         log: &impl Submit,
     ) -> Result<Vec<SendResult>, ChangeError> {
-        let Some(name) = messages.first().map(|message| message.topic.clone()) else {
-            return Ok(Vec::new());
-        };
-        self.topic_to_write(&name, route::AUTO_QUEUES).await?;
-        let topic = {
-            let state = self.state().lock();
-            let topic = state.topic(&name);
-            topic.map(|topic| (topic.config.write_queues, topic.config.is_async()))
-        };
-        let (queues, is_async) = topic.ok_or(Rejection::NoTopic(name))?;
+        self.topic_to_write(name, route::AUTO_QUEUES).await?;
+        let mut destination = self.destination(name)?;
+        let is_outside = |it: &Outgoing| it.queue >= Some(destination.open_queues);
+        if destination.write_queues == 0 || messages.iter().any(is_outside) {
+            destination = Box::pin(self.redirect(name, &mut messages)).await?;
+        }
         let is_plain = |message: &Outgoing| !message.is_half && message.due == DeliveryTime::Now;
-        let is_early = is_async && messages.iter().all(is_plain);
+        let is_early = destination.is_async && messages.iter().all(is_plain);
         let (mut sent, mut entry, mut bytes) = (Vec::with_capacity(messages.len()), Vec::new(), 0);
         for message in messages {
             if entry.len() >= Broker::BATCH_MAX || bytes >= Broker::BATCH_BYTES_MAX {
@@ -119,7 +179,7 @@ impl Messages {
                 sent.extend(self.store_entry(whole, is_early, log).await?);
                 bytes = 0;
             }
-            let put = self.put(message, queues);
+            let put = self.put(message, destination.write_queues);
             bytes += put.bytes();
             entry.push(put);
         }
@@ -218,8 +278,8 @@ impl Messages {
     }
 }
 
-/// Returns the first 256 keys of a message.
+/// Returns the keys of a message that are indexed.
 pub(super) fn keys(properties: &Properties) -> impl Iterator<Item = &str> {
     let keys = properties.get(key::KEYS).unwrap_or_default();
-    keys.split(' ').filter(|key| !key.is_empty()).take(256)
+    keys.split(' ').filter(|key| !key.is_empty()).take(KEYS_MAX)
 }

@@ -1,7 +1,9 @@
 //! Topic routes: the brokers and queues that the name server reports to clients.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use diwan_rocketmq::name_server::Queues;
 use diwan_rocketmq::{Broker, Route};
 use tokio::time::timeout;
 
@@ -21,6 +23,13 @@ const ROUTE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Source:
 /// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/topic/TopicValidator.java
 const AUTO_TOPIC: &str = "TBW102";
+/// The queues of an additional broker name. It also has one read queue, because a producer that
+/// creates the topic uses the read queue count as its write queue count.
+const STAND_IN_QUEUES: Queues = Queues {
+    read: 1,
+    write: 1,
+    perm: WRITABLE,
+};
 
 impl Messages {
     /// Returns this log's broker entry for a route. The leader's address comes first, as broker ID
@@ -66,41 +75,79 @@ impl Messages {
         stand_ins.collect()
     }
 
-    /// Returns a topic's route across all logs, or `None` if the topic does not exist.
+    /// Returns whether a broker name is this log's, or has the form of one of its additional names.
+    pub(super) fn is_own_name(&self, name: &str) -> bool {
+        let suffix = name.strip_prefix(&self.settings().broker_name);
+        suffix.is_some_and(|suffix| {
+            let number = suffix.strip_prefix('-').map(str::parse::<usize>);
+            let nodes = self.settings().members.borrow().len();
+            suffix.is_empty() || matches!(number, Some(Ok(number)) if (1..nodes).contains(&number))
+        })
+    }
+
+    /// Returns a topic's route across all logs and all registered brokers, or `None` if the topic
+    /// does not exist.
     pub(super) async fn route(&self, name: &str) -> Option<Route> {
-        let mut route = Route::default();
+        let mut route = self.federation().directory().route(name);
+        // Ordered producers select a queue by its index in the route, so every name server must
+        // list the same queues. The name servers of other groups do not have the additional names.
+        let is_shared = self.federation().is_enabled();
         for log in self.all() {
-            if let Some(own) = log.own_route(name).await {
-                route.queues.extend(own.queues);
-                route.brokers.extend(own.brokers);
+            let Some(queues) = log.own_queues(name).await else {
+                continue;
+            };
+            let broker = log.broker();
+            let is_writable = queues.perm & WRITABLE != 0
+                && queues.write > 0
+                && !self.federation().read_only().contains(&broker.name);
+            route.add(broker, queues);
+            if is_writable && !is_shared && !name.starts_with('%') {
+                for stand_in in log.stand_ins() {
+                    route.add(stand_in, STAND_IN_QUEUES);
+                }
             }
+        }
+        let read_only = self.federation().read_only();
+        for (broker, _, _, perm) in &mut route.queues {
+            if read_only.contains(broker) {
+                *perm &= !WRITABLE;
+            }
+        }
+        if is_shared {
+            route.queues.sort();
+            route
+                .brokers
+                .sort_by(|one, other| one.name.cmp(&other.name));
         }
         (!route.queues.is_empty()).then_some(route)
     }
 
-    async fn own_route(&self, name: &str) -> Option<Route> {
+    async fn own_queues(&self, name: &str) -> Option<Queues> {
         let mut config = self.topic_config(name);
         if config.is_none() {
             // The topic may have just been created on another node, so catch up with the leader.
             let _ = timeout(ROUTE_TIMEOUT, self.read()).await;
             config = self.topic_config(name);
         }
-        let config = config?;
-        let broker = self.broker();
-        let all = (config.read_queues, config.write_queues, config.perm);
-        let mut route = Route {
-            queues: vec![(broker.name.clone(), all.0, all.1, all.2)],
-            brokers: vec![broker],
-        };
-        if config.perm & WRITABLE != 0 && config.write_queues > 0 && !name.starts_with('%') {
-            for stand_in in self.stand_ins() {
-                // Also report one read queue, because a producer that creates the topic uses the
-                // read queue count as its write queue count.
-                route.queues.push((stand_in.name.clone(), 1, 1, WRITABLE));
-                route.brokers.push(stand_in);
-            }
+        config.map(|config| self.queues_of(&config))
+    }
+
+    /// Returns a topic's queues as routes report them.
+    pub(super) fn queues_of(&self, config: &TopicConfig) -> Queues {
+        let is_draining = self.federation().is_draining;
+        Queues {
+            read: config.read_queues,
+            write: config.write_queues,
+            perm: config.perm & if is_draining { !WRITABLE } else { u32::MAX },
         }
-        Some(route)
+    }
+
+    /// Returns the queues of all topics of this log, for a registration.
+    pub(super) fn own_topics(&self) -> BTreeMap<String, Queues> {
+        let (state, auto) = (self.frozen(), self.topic_config(AUTO_TOPIC));
+        let configs = state.topics().map(|(_, topic)| &topic.config).chain(&auto);
+        let topics = configs.map(|config| (config.name.to_string(), self.queues_of(config)));
+        topics.collect()
     }
 
     fn topic_config(&self, name: &str) -> Option<TopicConfig> {

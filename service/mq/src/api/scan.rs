@@ -5,9 +5,6 @@ use std::io;
 use super::Messages;
 use crate::state::Broker;
 
-/// The maximum number of scans of one log that run concurrently.
-pub(super) const CONCURRENT_MAX: usize = 2;
-
 impl Messages {
     /// Returns a view of the state for listings of topics, groups and queues.
     pub(super) fn frozen(&self) -> Broker {
@@ -19,13 +16,11 @@ impl Messages {
         &self,
         scan: impl FnOnce(&Broker) -> T + Send + 'static,
     ) -> io::Result<T> {
-        let permit = self.0.scans.clone().acquire_owned().await;
-        let (permit, state) = (permit.map_err(io::Error::other)?, self.frozen());
-        let task = tokio::task::spawn_blocking(move || {
-            // The scan continues if its caller is cancelled, so the task holds the permit itself.
-            let _permit = permit;
-            scan(&state)
-        });
-        task.await.map_err(io::Error::other)
+        let state = self.state().clone();
+        let scan = move || {
+            let frozen = state.lock().frozen();
+            scan(&frozen)
+        };
+        self.0.readers.scans.run(scan).await
     }
 }

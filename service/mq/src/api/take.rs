@@ -1,5 +1,6 @@
 //! Pop consumption with long polling, shared by remoting and gRPC consumers.
 
+use std::mem;
 use std::time::Duration;
 
 use diwan_service_host::SubmitError;
@@ -66,6 +67,7 @@ impl Messages {
         on_lost: impl Fn(),
     ) -> Result<Vec<(Delivery, Delivered)>, ChangeError> {
         let retries = retry_topic(&pop.group);
+        let mut is_first = true;
         loop {
             let arrivals = self.waiters().of(&pop.topic, pop.queue);
             let arrived = arrivals.notified();
@@ -73,8 +75,13 @@ impl Messages {
             let wanted_again = again.notified();
             let wait_ms = match self.is_ready(pop, &retries)? {
                 Ok(()) => {
+                    let has_backlog = self.has_sealed_backlog(pop);
+                    let has_loaded = self.read_ahead(pop).await?;
+                    let command = self.pop_command(pop, filter).await?;
+                    let has_selections =
+                        matches!(&command, Command::PopSelected(_, all) if !all.is_empty());
                     let mut undelivered = Undelivered(Some(&on_lost));
-                    let answer = self.change(Command::Pop(pop.clone())).await;
+                    let answer = self.change(command).await;
                     if let Err(
                         ChangeError::Refused(_) | ChangeError::Log(SubmitError::NotDone(_)),
                     ) = answer
@@ -88,12 +95,22 @@ impl Messages {
                     };
                     let found = self.read_taken(pop, filter, found).await?;
                     undelivered.0.take();
-                    if !found.is_empty() || Instant::now() >= until {
+                    // A group's first pop records its start offsets. A filter can be evaluated, and
+                    // sealed records can be loaded, only after that.
+                    let is_starting = mem::take(&mut is_first)
+                        && (filter.is_sql() && !has_selections || has_backlog);
+                    if !found.is_empty() || !is_starting && Instant::now() >= until {
                         return Ok(found);
                     }
-                    // The state machine's clock may lag slightly behind this node's, so pause
-                    // before retrying.
-                    sleep(PAUSE).await;
+                    if filter.is_sql() || has_backlog {
+                        // The next selection or load must start from the offsets that this pop has left.
+                        self.read().await;
+                    }
+                    if !has_selections && !has_loaded && !is_starting {
+                        // The state machine's clock may lag slightly behind this node's, so pause
+                        // before retrying.
+                        sleep(PAUSE).await;
+                    }
                     continue;
                 }
                 Err(wait_ms) => wait_ms.min(WAIT_MS_MAX),
@@ -105,9 +122,22 @@ impl Messages {
                 () = sleep_until(due.min(until)) => {}
             }
             if Instant::now() >= until {
+                self.count_empty_read();
                 return Ok(Vec::new());
             }
         }
+    }
+
+    async fn pop_command(&self, pop: &Pop, filter: &Filter) -> Result<Command, ChangeError> {
+        if !filter.is_sql() {
+            return Ok(Command::Pop(pop.clone()));
+        }
+        if !self.state().lock().has_version_4() {
+            let why = "popping with an SQL92 filter is available after all members are upgraded";
+            return Err(SubmitError::NotDone(why.into()).into());
+        }
+        let selections = self.select(pop, filter).await?;
+        Ok(Command::PopSelected(pop.clone(), selections))
     }
 
     /// Checks whether a message is deliverable now. The inner error is the time in milliseconds
@@ -155,6 +185,7 @@ impl Messages {
         filter: &Filter,
         found: Vec<Delivery>,
     ) -> Result<Vec<(Delivery, Delivered)>, ChangeError> {
+        let started = Instant::now();
         let (mut read, mut unwanted) = (Vec::new(), Vec::new());
         for one in found {
             let topic = topic_of(pop, &one);
@@ -164,13 +195,14 @@ impl Messages {
             };
             // The state machine matched only the tag's checksum, which can collide. Compare the tag
             // itself.
-            if one.is_retry || filter.matches(message.tag()) {
-                self.count_out(&message);
+            if one.is_retry || filter.matches_tag(message.tag()) {
                 read.push((one, message));
             } else {
                 unwanted.push(receipt(pop, &one))
             }
         }
+        let bytes = read.iter().map(|(_, it)| it.message.body.len()).sum();
+        self.count_out(&pop.group, &pop.topic, read.len(), bytes, started);
         if !unwanted.is_empty() {
             self.change(Command::Ack(unwanted)).await?;
         }

@@ -69,6 +69,16 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
             sum(&Messages::refused),
         ),
         (
+            "diwan_mq_invalid_filters_total",
+            "Subscriptions and consume requests that were rejected because their filter is invalid",
+            sum(&Messages::invalid_filters),
+        ),
+        (
+            "diwan_mq_filter_errors_total",
+            "Evaluations of an SQL92 filter that failed on a property's type and skipped the message",
+            sum(&Messages::filter_errors),
+        ),
+        (
             "diwan_mq_expired_signatures_total",
             "gRPC calls that were rejected because their signed date was not recent",
             sum(&Messages::expired_signatures),
@@ -116,17 +126,32 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
         (
             "diwan_mq_log_bytes",
             "Disk space of the queue's log entries on this node, in bytes",
-            sum(&|log| log.disk_usage().0),
+            sum(&|log| log.disk_usage().log_bytes),
+        ),
+        (
+            "diwan_mq_segment_bytes",
+            "Disk space of the queue's segment files on this node, in bytes",
+            sum(&|log| log.disk_usage().segment_bytes),
+        ),
+        (
+            "diwan_mq_tiered_bytes",
+            "Size of the queue's segments in object storage, in bytes",
+            sum(&|log| log.disk_usage().tiered_bytes),
         ),
         (
             "diwan_mq_retained_bytes",
-            "Disk space of the retained messages on this node, in bytes",
-            sum(&|log| log.disk_usage().1),
+            "Estimated size of the retained messages on disk and in object storage, in bytes",
+            sum(&|log| log.disk_usage().retained_bytes),
         ),
         (
-            "diwan_mq_copied_forward_total",
-            "Messages that were copied to the end of the log so that older entries can be deleted",
-            sum(&|log| log.state().lock().compaction().moved),
+            "diwan_mq_sealing_failing",
+            "1 if this node's last attempt to write a segment file failed, otherwise 0",
+            u64::from(logs.iter().any(|log| log.disk_usage().is_sealing_failing)),
+        ),
+        (
+            "diwan_mq_tier_failing",
+            "1 if this node's last attempt to upload, check or delete a segment in mq.tier failed, otherwise 0",
+            u64::from(logs.iter().any(|log| log.disk_usage().is_tier_failing)),
         ),
         (
             "diwan_mq_disk_full",
@@ -155,6 +180,19 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
         ),
     ];
     readings.add_all("", figures);
+    let mut errors = BTreeMap::<&str, u64>::new();
+    for (kind, count) in logs.iter().flat_map(|log| log.segment_errors().all()) {
+        *errors.entry(kind).or_default() += count;
+    }
+    for (kind, count) in errors {
+        let help = "Reads that failed because a segment is missing, corrupt or unavailable";
+        readings.add(
+            "diwan_mq_segment_errors_total",
+            help,
+            &[("kind", kind)],
+            count as f64,
+        );
+    }
     read_topics(logs, readings);
     let mut behind = BTreeMap::<(Name, Name), Lag>::new();
     for log in logs {

@@ -1,5 +1,6 @@
 //! The message queue role: its settings, its listeners and the Raft groups that store the messages.
 
+mod federation;
 mod metrics;
 
 use std::io::ErrorKind;
@@ -12,6 +13,7 @@ use axum::Router;
 use diwan_auth::Authenticator;
 use diwan_metrics::Readings;
 use diwan_net::{ClientAuth, Pem, ServerTls};
+use diwan_objects::{Bucket, Location};
 use diwan_role::secrets::users;
 use diwan_role::settings::{ConfigError, within};
 use diwan_role::{
@@ -20,7 +22,8 @@ use diwan_role::{
 };
 use diwan_service_host::{Options, Service as _};
 
-use crate::api::{EntryLog, Messages, PortPolicies, Settings, Users};
+use crate::api::{DelayLevels, Federation, Messages, PortPolicies, Settings, Users};
+use crate::segment::Tier;
 use crate::state::{Addresses, Broker, Checks, Command};
 
 /// Names of the Raft groups that store messages. The first `mq.logs` of them are used.
@@ -71,6 +74,24 @@ role_section! { mq: Config {
     /// number of logs over which queues are spread; each additional log uses the next broker and
     /// gRPC port
     logs: u16 = 1,
+    /// cluster name that clients and `mqadmin -c` see
+    cluster: String = "DefaultCluster".to_owned(),
+    /// broker name that clients see; it must differ between broker groups that share name servers
+    broker_name: String = "diwan".to_owned(),
+    /// external name servers, as HOST:PORT, with which every node registers as a broker
+    register_with: Vec<String> = Vec::new(),
+    /// file with one line, an access key and its secret, that signs the registrations
+    register_key_file: Option<PathBuf> = None,
+    /// let other brokers register with this node's name server, if they connect from
+    /// accept_brokers_from or sign with an admin access key
+    accept_brokers: bool = false,
+    /// networks from which brokers may register without an access key
+    accept_brokers_from: Vec<String> = Vec::new(),
+    /// list this cluster's queues as read-only in remoting routes, so that producers move to other
+    /// broker groups
+    drain: bool = false,
+    /// delay of each delay level, as in RocketMQ's messageDelayLevel
+    delay_levels: String = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h".to_owned(),
     /// allow clients outside loopback to read and send every message without a key
     open: bool = false,
     /// create a topic automatically when a producer first sends to it
@@ -81,6 +102,11 @@ role_section! { mq: Config {
     disk_percent: u64 = 75,
     /// minimum free disk space in MiB; below it, sends are rejected and consumers continue
     reserve_mb: u64 = 256,
+    /// object storage to which sealed segments move, as s3://BUCKET/PREFIX; credentials come from
+    /// the AWS_* environment variables
+    tier: Option<String> = None,
+    /// size in MiB of the newest tiered segments that also stay on the local disk
+    tier_local_mb: u64 = 512,
     /// delete messages older than keep_hours even if a consumer group has not consumed them
     drop_unconsumed: bool = false,
     /// keep expired messages that no group reads, including dead letters
@@ -141,13 +167,27 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     } else {
         users
     };
-    Ok(Box::new(Queue { table, users }))
+    let delay_levels = table.delay_levels.parse();
+    let delay_levels =
+        delay_levels.map_err(|error| ConfigError(format!("mq.delay_levels: {error}")))?;
+    let tier = table.tier.as_deref().map(str::parse).transpose();
+    let tier = tier.map_err(|error| ConfigError(format!("mq.tier: {error}")))?;
+    Ok(Box::new(Queue {
+        federation: federation::read(&table)?,
+        tier,
+        table,
+        users,
+        delay_levels,
+    }))
 }
 
 #[derive(Debug)]
 struct Queue {
     table: Config,
     users: Users,
+    tier: Option<Location>,
+    delay_levels: DelayLevels,
+    federation: Federation,
 }
 
 impl Role for Queue {
@@ -179,6 +219,7 @@ impl Role for Queue {
             }
             Messages::join(&all);
             self.listen(&node, &all)?;
+            all.iter().for_each(Messages::federate);
             Ok(Queues(all))
         }))
     }
@@ -240,15 +281,18 @@ impl Queue {
             node: node.name.clone(),
             members: all,
             broker_name: match number {
-                0 => "diwan".to_owned(),
-                number => format!("diwan_{number}"),
+                0 => table.broker_name.clone(),
+                number => format!("{}_{number}", table.broker_name),
             },
-            cluster: "DefaultCluster".to_owned(),
+            cluster: table.cluster.clone(),
+            federation: self.federation.clone(),
+            delay_levels: self.delay_levels.clone(),
             creates_topics: table.create_topics,
             keep: Duration::from_secs(3_600 * table.keep_hours),
             disk: (node.data.clone(), table.disk_percent),
             reserve_bytes: table.reserve_mb.saturating_mul(1 << 20),
             segment_bytes: node.segment_bytes.into(),
+            tier_local_bytes: table.tier_local_mb.saturating_mul(1 << 20),
             even_unconsumed: table.drop_unconsumed,
             keeps_unread: table.keep_unread,
             checks: Checks {
@@ -259,17 +303,15 @@ impl Queue {
             send_once: table.send_once,
             users: self.users.clone(),
         };
-        let (reader, shortener, points) = (log.clone(), log.clone(), log.clone());
-        let log = EntryLog {
-            entries: Arc::new(move |index| {
-                let entry = reader.read(index)?;
-                Ok(entry.map(|(time, commands)| (time.0 / 1_000, commands)))
-            }),
-            shorten: Arc::new(move || shortener.shorten()),
-            truncation_points: Arc::new(move || points.truncation_points()),
-            disk_bytes: Arc::new(move |range| log.disk_bytes(range)),
-        };
-        let messages = Messages::start(options, settings, log);
+        let tier = self
+            .tier
+            .as_ref()
+            .map(|tier| Bucket::open(tier.join(group)));
+        let tier = tier
+            .transpose()
+            .map_err(RoleError::io("cannot use mq.tier"))?;
+        let tier = tier.map(|bucket| Arc::new(bucket) as Arc<dyn Tier>);
+        let messages = Messages::start(options, settings, log, tier);
         messages.on_change(node.ports.audit(behind(table.broker, number), "RocketMQ"));
         Ok(messages)
     }
@@ -340,11 +382,16 @@ impl Running for Queues {
     }
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
+        federation::metrics(&self.0, readings);
         Box::pin(metrics::read(&self.0, readings))
     }
 
     fn stop(&self) -> Task<'_, ()> {
         Box::pin(async {
+            // Leave the external routes while the listeners still serve clients.
+            if let Some(first) = self.0.first() {
+                first.federation().leave().await;
+            }
             for log in &self.0 {
                 log.stop().await;
             }

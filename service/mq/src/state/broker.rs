@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 use super::arrivals::LateArrivals;
 use super::clock::TimerCorrection;
 use super::command::{Addresses, Command, CommandResult, Event, Rejection, is_default};
-use super::compaction::{Compaction, Locations};
 use super::configure::too_many_groups;
 use super::group::{Group, GroupConfig};
-use super::position::{Name, Position, key_checksum};
+use super::position::{Name, Position};
 use super::queue::Queue;
 use super::recent::{Recent, Withdrawn};
 use super::retention::{Batch, Retention};
+use super::sealing::{Segment, Unwritten};
 use super::shared_map::{self, SharedMap};
 use super::store_times::StoreTimes;
 use super::topic::Topic;
@@ -37,12 +37,15 @@ use super::{entry, result, snapshot};
 ///   the delay of its first transaction check.
 ///
 /// From version 4 on:
-/// - retained messages are copied forward, and the log is truncated only up to the released start;
+/// - messages and their index move from the log to sealed segments;
 /// - the index records the size of each message, and expiry runs in bounded batches;
 /// - a group that has offsets in a topic starts at the first message of each added queue;
 /// - entries carry a wall time, and future times are corrected when the clock is set back;
 /// - locks, invisibility and transaction checks advance with the log's time;
 /// - selected dead letters can be resent or dropped;
+/// - new dead-letter topics are readable, and a pop can carry the result of an SQL92 filter;
+/// - a message for a queue beyond the topic's write queues is stored instead of being rejected;
+/// - an ordered group that receives a message again also receives the later ones again;
 /// - a restore is marked in the log, and a commit beyond the end of a queue is not accepted.
 pub const VERSION: u32 = 4;
 /// Maximum number of delayed and half messages together. Further ones are rejected.
@@ -79,9 +82,12 @@ pub struct Broker {
     pub(super) groups: SharedMap<Name, Arc<Group>>,
     pub(super) waiting: Waiting,
     pub(super) copies: SharedMap<u64, Copied>,
-    pub(super) locations: Locations,
-    /// Index of messages by key, with one record per key. Each record's `tag` field holds the key's
-    /// checksum.
+    /// The sealed segments by their number.
+    pub(super) segments: SharedMap<u64, Segment>,
+    /// The segments whose files this node still has to write. Replicas differ in this field.
+    pub(super) unwritten: SharedMap<u64, Unwritten>,
+    /// Index of the unsealed messages by key, with one record per key. Each record's `tag` field
+    /// holds the key's checksum.
     pub(super) keys: Queue,
     pub(super) recent: Recent,
 }
@@ -111,8 +117,9 @@ pub(super) struct Head {
     pub(super) late: LateArrivals,
     #[serde(default)]
     pub(super) withdrawn: Withdrawn,
+    /// Index of the last sealed entry.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub(super) compaction: Compaction,
+    pub(super) sealed: u64,
     /// The end of each non-empty queue at the last restore, or `None` if there was no restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) restored_ends: Option<SharedMap<(Name, u32), u64>>,
@@ -218,14 +225,15 @@ impl Broker {
                 index: self.head.index,
                 copies: self.head.copies,
                 clock: self.head.clock.clone(),
-                compaction: self.head.compaction,
+                sealed: self.head.sealed,
                 ..Head::default()
             },
             topics: self.topics.clone(),
             groups: self.groups.clone(),
             waiting: self.waiting.clone(),
             copies: self.copies.clone(),
-            locations: self.locations.clone(),
+            segments: self.segments.clone(),
+            unwritten: self.unwritten.clone(),
             keys: self.keys.clone(),
             recent: Recent::default(),
         }
@@ -334,33 +342,10 @@ impl Broker {
         timed.map(|((due_ms, place), waiter)| (*due_ms, *place, waiter))
     }
 
-    /// Returns the positions of the messages that may have `key`, newest first. Checksum collisions
-    /// can cause false positives.
-    pub fn by_key(&self, topic: &str, key: &str) -> Vec<Position> {
-        let sum = key_checksum(topic, key);
-        let keyed = self.keys.iter(0).filter(|(_, record)| record.tag == sum);
-        let mut places: Vec<Position> = keyed.map(|(_, record)| record.place).collect();
-        places.reverse();
-        places
-    }
-
-    /// Returns the topic and position of the messages that may have `key` in any topic, newest
-    /// first. Checksum collisions can cause false positives.
-    pub fn by_key_in_all_topics(&self, key: &str) -> Vec<(&Name, Position)> {
-        let mut topics = BTreeMap::<u32, Vec<&Name>>::new();
-        for (name, _) in self.topics() {
-            topics
-                .entry(key_checksum(name, key))
-                .or_default()
-                .push(name);
-        }
-        let mut found = Vec::new();
-        for (_, record) in self.keys.iter(0) {
-            let names = topics.get(&record.tag).into_iter().flatten();
-            found.extend(names.map(|name| (*name, record.place)));
-        }
-        found.reverse();
-        found
+    /// Returns the key checksum and position of each key of an unsealed message, the oldest first.
+    pub fn unsealed_keys(&self) -> impl Iterator<Item = (u32, Position)> {
+        let keys = self.keys.unsealed_from(0);
+        keys.map(|(_, record)| (record.tag, record.place))
     }
 
     /// Returns the counters since the creation of the log.
@@ -504,7 +489,10 @@ impl Service for Broker {
             }
             Command::Back(back) => self.back(back, now_ms, output),
             Command::End { place, commit } => self.end(place, commit, now_ms, output),
-            Command::Pop(pop) => self.pop(&pop, now_ms, output),
+            Command::Pop(pop) => self.pop(&pop, None, now_ms, output),
+            Command::PopSelected(pop, selections) => {
+                self.pop(&pop, Some(&selections), now_ms, output)
+            }
             Command::Ack(receipts) => self.ack(&receipts, output),
             Command::Claim {
                 group,
@@ -602,9 +590,10 @@ impl Service for Broker {
                 horizon_ms,
                 from,
             } => self.expire(now_ms, rule, Some(Batch { horizon_ms, from })),
-            Command::Compact { before } => self.request_compaction(before),
-            Command::Move(moved) => self.relocate(&moved),
-            Command::Release { before, last_copy } => self.release(before, last_copy),
+            Command::Seal { through } => self.seal(through, now_ms),
+            Command::Tiered { segment, object } => self.tiered(segment, object),
+            Command::Forget(segments) => self.forget(&segments),
+            Command::Load(load) => self.load(load),
             Command::Restored => self.restored(output),
             Command::Checks(checks) => {
                 self.head.checks = checks;
@@ -638,7 +627,8 @@ impl Service for Broker {
 
     fn oldest_needed(&self) -> Option<u64> {
         if self.has_version_4() {
-            Some(self.head.compaction.released)
+            let unwritten = self.first_unwritten();
+            Some(unwritten.map_or(self.head.sealed + 1, |segment| segment.first))
         } else {
             self.oldest_origin()
         }

@@ -2,17 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::broker::Checks;
-use super::entry::Move;
 use super::group::GroupConfig;
 use super::position::{Name, Position};
+use super::queue::Record;
 use super::retention::Retention;
+use super::sealing::Object;
 use super::topic::TopicConfig;
+
+/// Approximate size of an index record in a command, in bytes.
+const RECORD_JSON_BYTES: usize = 72;
 
 /// A change to the broker state, replicated through the log.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -72,6 +77,9 @@ pub enum Command {
     },
     /// Assigns messages to a consumer and makes them invisible to the rest of its group.
     Pop(Pop),
+    /// Pops with a filter that the node has already evaluated. New messages are delivered only from
+    /// the selections. Added in log version 4.
+    PopSelected(Pop, Vec<Selection>),
     /// Acknowledges popped messages.
     Ack(Vec<Receipt>),
     /// Changes the invisible time of a popped message.
@@ -151,22 +159,14 @@ pub enum Command {
         /// The topic and queue at which to resume, or `None` to start with the first queue.
         from: Option<(Name, u32)>,
     },
-    /// Requests that the retained messages before an entry are copied forward.
-    Compact {
-        /// The requested start of the log.
-        before: u64,
-    },
-    /// Stores a new copy of a retained message. It has a binary encoding in the log instead of
-    /// JSON.
-    #[serde(skip)]
-    Move(Move),
-    /// Confirms that no retained message is located before an entry.
-    Release {
-        /// The new start of the log.
-        before: u64,
-        /// The number of the newest retry or dead letter that the leader's scan has seen.
-        last_copy: u64,
-    },
+    /// Seals the entries that are not sealed yet, up to and including `through`, as one segment.
+    Seal { through: u64 },
+    /// Records that a segment has a verified copy in object storage.
+    Tiered { segment: u64, object: Object },
+    /// Removes the segments with these numbers. They must hold no retained message.
+    Forget(Vec<u64>),
+    /// Supplies sealed index records for a group's next pops.
+    Load(Load),
     /// Marks the point at which the log was restored from a backup or lost its newest entries.
     Restored,
     /// Sets the schedule of transaction checks.
@@ -274,6 +274,23 @@ pub struct Back {
     /// The size of the message in the log, or 0 if it is unknown.
     #[serde(default, skip_serializing_if = "is_default")]
     pub bytes: u32,
+    /// The topic, queue and offset at which the sender found the message. A sealed message can be
+    /// sent back only while it is still there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<(Name, u32, u64)>,
+}
+
+/// Consecutive index records that a node has read from a segment for a group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Load {
+    pub group: Name,
+    pub topic: Name,
+    pub queue: u32,
+    /// Number of the segment from which the records were read.
+    pub segment: u64,
+    /// Offset of the first record.
+    pub from: u64,
+    pub records: Vec<Record>,
 }
 
 /// A consumer's request to pop messages.
@@ -299,6 +316,19 @@ pub struct Pop {
     /// Whether a group without an offset starts at the queue's first message, however old it is.
     #[serde(default)]
     pub from_first: bool,
+}
+
+/// The result of evaluating a consumer's filter for consecutive messages of a queue.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Selection {
+    pub queue: u32,
+    /// Offsets of the evaluated messages.
+    pub offsets: Range<u64>,
+    /// Position of the first evaluated message. If another message has its offset, the topic was
+    /// recreated or dead letters were moved, and the selection is ignored.
+    pub first: Position,
+    /// Offsets of the messages that match, in ascending order.
+    pub matches: Vec<u64>,
 }
 
 /// Identifies one delivery of a popped message, for acknowledging it or changing its invisible
@@ -424,9 +454,6 @@ pub enum Rejection {
     /// Free disk space is below the reserve.
     #[error("the disk is full: sends are rejected until space is freed")]
     DiskFull,
-    /// A retained message is located before the requested start of the log.
-    #[error("cannot release the log entries: a retained message still needs them")]
-    StillNeeded,
 }
 
 /// A notification that the state machine emits on every node.
@@ -444,12 +471,12 @@ pub enum Event {
 pub type Attributes = BTreeMap<String, String>;
 
 impl Command {
-    /// Returns the size of the message that the command carries, or 0 for the other commands, which
-    /// are small.
+    /// Returns the size of the message or the records that the command carries, or 0 for the other
+    /// commands, which are small.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Put(put) => put.bytes(),
-            Self::Move(moved) => moved.bytes(),
+            Self::Load(load) => load.records.len() * RECORD_JSON_BYTES,
             _ => 0,
         }
     }
@@ -459,11 +486,13 @@ impl Command {
         matches!(
             self,
             Self::ExpireBatch { .. }
-                | Self::Compact { .. }
-                | Self::Move(_)
-                | Self::Release { .. }
+                | Self::Seal { .. }
+                | Self::Tiered { .. }
+                | Self::Forget(_)
+                | Self::Load(_)
                 | Self::Restored
                 | Self::RemoveDead { .. }
+                | Self::PopSelected(..)
         )
     }
 }

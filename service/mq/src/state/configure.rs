@@ -12,12 +12,12 @@ use super::topic::{QUEUES_MAX, Topic, TopicConfig, WRITABLE};
 const NAMES_MAX: usize = 1_000_000;
 
 impl Broker {
-    /// Creates a group's retry or dead-letter topic if it does not exist. A dead-letter topic is
-    /// not readable until an operator permits it.
+    /// Creates a group's retry or dead-letter topic if it does not exist. Before log version 4, a
+    /// dead-letter topic is not readable until an operator permits it.
     pub(super) fn make_group_topic(&mut self, name: &Name, is_dead: bool) {
         if !self.topics.contains_key(name) {
             let mut config = TopicConfig::new(name, 1);
-            if is_dead {
+            if is_dead && !self.has_version_4() {
                 config.perm = WRITABLE;
             }
             self.topics

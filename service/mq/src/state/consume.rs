@@ -1,14 +1,13 @@
 //! Consumption commands: offset commits for pull consumers, and pop, acknowledge and claim.
 
-use std::mem;
 use std::sync::Arc;
 
 use diwan_service_host::Output;
 
 use super::broker::Broker;
-use super::command::{Back, CommandResult, Event, Pop, Receipt, Rejection};
+use super::command::{Back, CommandResult, Event, Pop, Receipt, Rejection, Selection};
 use super::configure::too_many_groups;
-use super::group::Popped;
+use super::pop::{Popped, Source};
 use super::position::{Name, Position, Target, retry_topic};
 use super::queue::{Queue, Record};
 
@@ -63,6 +62,7 @@ impl Broker {
     pub(super) fn pop(
         &mut self,
         pop: &Pop,
+        selections: Option<&[Selection]>,
         now_ms: u64,
         output: &mut Output<Self>,
     ) -> CommandResult {
@@ -90,7 +90,6 @@ impl Broker {
             return too_many_groups();
         };
         group.popped_ms = now.timeout_ms;
-        let mut dead = Vec::new();
         if let Some(queue) = again.as_ref().and_then(|topic| topic.queue(0))
             && pop.topic != retries
         {
@@ -99,13 +98,12 @@ impl Broker {
                 tags: Vec::new(),
                 ..pop.clone()
             };
-            group.pop(&pop, (0, queue), &times, now, has_version_3, &mut popped);
+            let source = Source::new(0, queue, None);
+            group.pop(&pop, source, &times, now, has_version_3, &mut popped);
             popped
                 .deliveries
                 .iter_mut()
                 .for_each(|one| one.is_retry = true);
-            let records = mem::take(&mut popped.dead).into_iter();
-            dead.extend(records.filter_map(|(_, offset)| queue.get(offset)));
         }
         let queues = match pop.queue {
             Some(queue) => queue..queue.saturating_add(1),
@@ -131,23 +129,13 @@ impl Broker {
             if popped.deliveries.len() >= pop.count as usize && !is_new() {
                 continue;
             }
-            group.pop(
-                pop,
-                (number, queue),
-                &times,
-                now,
-                has_version_3,
-                &mut popped,
-            );
+            let source = Source::new(number, queue, selections);
+            group.pop(pop, source, &times, now, has_version_3, &mut popped);
         }
         self.head.receipts = popped.receipts;
-        let records = popped.dead.into_iter();
-        dead.extend(
-            records.filter_map(|(queue, offset)| topic.queue(queue).and_then(|it| it.get(offset))),
-        );
         // Drop the shared clone first. Otherwise the writes below would trigger a copy-on-write.
         drop(copies);
-        for record in dead {
+        for record in popped.dead {
             self.bury(&pop.group, record, now_ms, output);
         }
         self.trim_retries(&pop.group);
@@ -181,12 +169,14 @@ impl Broker {
             after_ms: None,
             times_max: 0,
             bytes: record.bytes,
+            from: None,
         };
         self.back_after(back, 1, now_ms, output);
     }
 
     pub(super) fn ack(&mut self, receipts: &[Receipt], output: &mut Output<Self>) -> CommandResult {
-        let acked = receipts.iter().map(|receipt| self.acked(receipt));
+        let may_repeat = self.has_version_4();
+        let acked = receipts.iter().map(|it| self.acked(it, may_repeat));
         let outcomes: Vec<Result<(), Rejection>> = acked.collect();
         for receipt in receipts {
             if self
@@ -203,11 +193,11 @@ impl Broker {
         CommandResult::Each(outcomes)
     }
 
-    fn acked(&mut self, receipt: &Receipt) -> Result<(), Rejection> {
+    fn acked(&mut self, receipt: &Receipt, may_repeat: bool) -> Result<(), Rejection> {
         let Some(group) = self.groups.get_mut(&receipt.group) else {
             return Err(Rejection::NoGroup(receipt.group.clone()));
         };
-        Arc::make_mut(group).ack(receipt)
+        Arc::make_mut(group).ack(receipt, may_repeat)
     }
 
     /// Acknowledges a popped message and moves it to the dead-letter topic, at its consumer's
@@ -218,12 +208,15 @@ impl Broker {
         now_ms: u64,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        if let Err(refusal) = self.acked(&receipt) {
-            return CommandResult::Refused(refusal);
-        }
         let topic = self.topics.get(&receipt.topic);
         let queue = topic.and_then(|topic| topic.queue(receipt.queue));
-        if let Some(record) = queue.and_then(|queue| queue.get(receipt.offset)) {
+        let group = self.groups.get(&receipt.group);
+        let progress = group.and_then(|group| group.progress(&receipt.topic, receipt.queue));
+        let record = progress.and_then(|progress| progress.record(queue?, receipt.offset));
+        if let Err(refusal) = self.acked(&receipt, false) {
+            return CommandResult::Refused(refusal);
+        }
+        if let Some(record) = record {
             self.bury(&receipt.group, record, now_ms, output);
         }
         self.trim_retries(&receipt.group);
@@ -242,22 +235,20 @@ impl Broker {
         now_ms: u64,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        if !self.has_queue(topic, number) {
+        let source = self.topic(topic).cloned();
+        let Some(queue) = source.as_ref().and_then(|topic| topic.queue(number)) else {
             return CommandResult::Refused(Rejection::NoTopic(topic.clone()));
-        }
+        };
         let timeout_ms = self.timeout_ms(now_ms);
         let Some(group) = self.group_mut(name) else {
             return too_many_groups();
         };
         let retries_max = group.config.retries_max;
-        let Some(claimed) = group.claim(topic, number, timeout_ms, ms) else {
+        let Some(claimed) = group.claim((topic, number, queue), timeout_ms, ms) else {
             return CommandResult::Refused(Rejection::InUse);
         };
-        for (offset, attempts, until_ms) in claimed.given {
-            let queue = self.topics.get(topic).and_then(|topic| topic.queue(number));
-            let Some(record) = queue.and_then(|queue| queue.get(offset)) else {
-                continue;
-            };
+        drop(source);
+        for (record, attempts, until_ms) in claimed.given {
             let back = Back {
                 group: name.clone(),
                 place: record.place,
@@ -266,6 +257,7 @@ impl Broker {
                 after_ms: Some(until_ms.saturating_sub(timeout_ms)),
                 times_max: retries_max,
                 bytes: record.bytes,
+                from: None,
             };
             self.back_after(back, attempts, now_ms, output);
         }

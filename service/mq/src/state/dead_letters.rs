@@ -33,7 +33,7 @@ impl Broker {
             return CommandResult::Each(Vec::new());
         };
         let (first, mut moved) = (queue.first(), 0);
-        for (_, record) in queue.iter(0).take(SELECTABLE_MAX) {
+        for (_, record) in queue.unsealed_from(0).take(SELECTABLE_MAX) {
             if wanted.is_empty() {
                 break;
             } else if wanted.remove(&record.place) {
@@ -57,6 +57,7 @@ impl Broker {
                 after_ms: Some(0),
                 times_max: u32::MAX,
                 bytes: record.bytes,
+                from: None,
             };
             self.back_after(back, 1, now_ms, output);
         }

@@ -8,9 +8,6 @@
 //! born ms, u32 flag, u32 sys flag, u32 reconsumed, u16 keys, u16 property bytes, 16 born host, u32
 //! born port, u32 body bytes, 16 unique id, u32 body checksum, u32 seconds before the first check`,
 //! then the keys, topic, properties and body.
-//!
-//! A message that was copied forward is `u64 permanent position, u64 store time in ms`, then the
-//! message.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -18,12 +15,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::command::{Command, Content, DeliveryTime, NewMessage, Put, Unique};
-use super::position::{ALIGNMENT, Name, Position};
+use super::position::{ALIGNMENT, Name};
 
 const JSON: u8 = 0;
 const MESSAGE: u8 = 1;
-const MOVED: u8 = 2;
-const MOVED_HEAD: usize = 16;
 const PART_HEAD: usize = 8;
 const VERSION: u8 = 1;
 const HEAD: usize = 96;
@@ -56,90 +51,39 @@ pub struct StoredMessage {
     pub body: Bytes,
     /// Size of the message in the log, in bytes.
     pub bytes: u32,
-    /// Initial store time of a message that was copied forward. If `None`, the entry's time
-    /// applies.
-    pub stored_ms: Option<u64>,
 }
 
-/// A copy of a retained message at the end of the log.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Move {
-    /// Position at which the message was first stored.
-    pub origin: Position,
-    content: MoveContent,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-enum MoveContent {
-    New { stored_ms: u64, message: Bytes },
-    Stored { at: usize, bytes: u32 },
-}
-
-impl Move {
-    /// Copies the message at byte `at` of an entry that was stored at `entry_ms`. Returns `None`
-    /// if there is no message.
-    pub fn new(origin: Position, entry: &Bytes, at: usize, entry_ms: u64) -> Option<Self> {
-        let (stored_ms, message) = message_part(entry, at)?;
-        layout(message)?;
-        let content = MoveContent::New {
-            stored_ms: stored_ms.unwrap_or(entry_ms),
-            // A slice would keep the whole entry in memory.
-            message: Bytes::copy_from_slice(message),
-        };
-        Some(Self { origin, content })
-    }
-
-    /// Returns the copy's byte offset in its entry and its size, or `None` if it is not in the log
-    /// yet.
-    pub(super) fn stored_at(&self) -> Option<(usize, u32)> {
-        match self.content {
-            MoveContent::New { .. } => None,
-            MoveContent::Stored { at, bytes } => Some((at, bytes)),
-        }
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        match &self.content {
-            MoveContent::New { message, .. } => size_in_log(message) as usize,
-            MoveContent::Stored { .. } => 0,
-        }
-    }
-
-    fn write(&self, out: &mut Vec<u8>) {
-        if let MoveContent::New { stored_ms, message } = &self.content {
-            out.extend(self.origin.0.to_le_bytes());
-            out.extend(stored_ms.to_le_bytes());
-            out.extend_from_slice(message);
-        }
-    }
-
-    fn read(part: &[u8], at: usize) -> Option<Self> {
-        let message = part.get(MOVED_HEAD..)?;
-        layout(message)?;
-        let bytes = size_in_log(message);
-        Some(Self {
-            origin: Position(u64_at(part, 0)),
-            content: MoveContent::Stored { at, bytes },
-        })
-    }
-}
-
-/// Returns the size that a message is accounted with. It always includes the header of a copy.
-/// Compaction would otherwise count that header as garbage and copy small messages forever.
+/// Returns the size of a message's part, including its header and padding.
 fn size_in_log(message: &[u8]) -> u32 {
-    (PART_HEAD + MOVED_HEAD + message.len()).next_multiple_of(ALIGNMENT) as u32
+    (PART_HEAD + message.len()).next_multiple_of(ALIGNMENT) as u32
 }
 
-/// Returns the message at byte `at` of an entry, with its store time if it was copied forward.
-fn message_part(entry: &[u8], at: usize) -> Option<(Option<u64>, &[u8])> {
-    match part(entry, at)? {
-        (MESSAGE, message) => Some((None, message)),
-        (MOVED, part) => {
-            let message = part.get(MOVED_HEAD..)?;
-            Some((Some(u64_at(part, 8)), message))
-        }
-        _ => None,
-    }
+fn message_at(entry: &[u8], at: usize) -> Option<&[u8]> {
+    let (kind, message) = part(entry, at)?;
+    (kind == MESSAGE).then_some(message)
+}
+
+/// Returns the whole part of the message at byte `at` of an entry. Parts can be concatenated, and
+/// [`StoredMessage::read`] reads the result like an entry.
+pub(crate) fn part_at(entry: &[u8], at: usize) -> Option<&[u8]> {
+    let message = message_at(entry, at)?;
+    layout(message)?;
+    entry.get(at..at + size_in_log(message) as usize)
+}
+
+/// Returns the byte offset and the part of each message in an entry.
+pub(crate) fn message_parts(entry: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
+    let next = |at: &usize| Some(at + size_in_log(part(entry, *at)?.1) as usize);
+    std::iter::successors(Some(0), next).filter_map(|at| Some((at, part_at(entry, at)?)))
+}
+
+/// Returns the checksums of the unique ID and the keys of the message in a part.
+pub(crate) fn part_checksums(part: &[u8]) -> impl Iterator<Item = u32> {
+    let message = message_at(part, 0).and_then(|message| Some((message, layout(message)?)));
+    message.into_iter().flat_map(|(message, layout)| {
+        let keys = message[HEAD..layout.topic].chunks_exact(4);
+        keys.map(|key| u32_at(key, 0)).chain([u32_at(message, 12)])
+    })
 }
 
 pub(super) fn encode(commands: &[Command]) -> Vec<u8> {
@@ -152,10 +96,6 @@ pub(super) fn encode(commands: &[Command]) -> Vec<u8> {
             Command::Put(put) => {
                 write_put(put, &mut out);
                 MESSAGE
-            }
-            Command::Move(moved) => {
-                moved.write(&mut out);
-                MOVED
             }
             other => {
                 // Writing to a `Vec` cannot fail, and these commands are always serialisable.
@@ -177,7 +117,6 @@ pub(super) fn decode(entry: &[u8]) -> Vec<Command> {
     while let Some((kind, part)) = part(entry, at) {
         commands.push(match kind {
             MESSAGE => read_put(part, at).unwrap_or(Command::Tick),
-            MOVED => Move::read(part, at).map_or(Command::Tick, Command::Move),
             _ => serde_json::from_slice(part).unwrap_or(Command::Tick),
         });
         at = (at + PART_HEAD + part.len()).next_multiple_of(ALIGNMENT);
@@ -292,7 +231,7 @@ fn read_put(part: &[u8], at: usize) -> Option<Command> {
 impl StoredMessage {
     /// Reads the message at byte `at` of an entry. Returns `None` if there is none.
     pub fn read(entry: &Bytes, at: usize) -> Option<Self> {
-        let (stored_ms, part) = message_part(entry, at)?;
+        let part = message_at(entry, at)?;
         let layout = layout(part)?;
         let text = |from, to| std::str::from_utf8(&part[from..to]).ok();
         let ip: [u8; 16] = part[48..64].try_into().ok()?;
@@ -309,7 +248,6 @@ impl StoredMessage {
             properties: text(layout.properties, layout.body)?.to_owned(),
             body: entry.slice_ref(&part[layout.body..]),
             bytes: size_in_log(part),
-            stored_ms,
         })
     }
 }

@@ -78,7 +78,7 @@ impl Broker {
         &mut self,
         index: u64,
         now_ms: u64,
-        put: Put,
+        mut put: Put,
         output: &mut Output<Self>,
     ) -> Result<Stored, Rejection> {
         let Content::Stored { at, bytes } = put.content else {
@@ -90,7 +90,12 @@ impl Broker {
         if topic.config.perm & WRITABLE == 0 {
             return Err(Rejection::NotWritable(put.topic));
         }
-        if put.queue >= topic.config.write_queues {
+        if self.has_version_4() && topic.config.write_queues > 0 {
+            // The number of queues may have been lowered since the node chose this one.
+            if put.queue >= topic.config.queues() {
+                put.queue = 0;
+            }
+        } else if put.queue >= topic.config.write_queues {
             let queues = topic.config.write_queues;
             return Err(Rejection::NoQueue {
                 topic: put.topic,
@@ -231,6 +236,9 @@ impl Broker {
     ) -> CommandResult {
         if self.copies.len() >= COPIES_MAX {
             too_many_copies()
+        } else if !self.may_refer_to(back.place, back.from.as_ref()) {
+            // The message expired while the command was in flight.
+            CommandResult::Refused(Rejection::OldReceipt)
         } else {
             self.back_after(back, 1, now_ms, output)
         }
@@ -257,10 +265,6 @@ impl Broker {
                 None => return CommandResult::Refused(Rejection::OldReceipt),
             },
         };
-        if self.has_version_4() && self.locate(of).is_none() {
-            // The message expired while the command was in flight, and its bytes may be deleted.
-            return CommandResult::Refused(Rejection::OldReceipt);
-        }
         let times = before.saturating_add(more);
         let after_ms = back.after_ms.filter(|_| times <= back.times_max);
         let is_dead = after_ms.is_none();

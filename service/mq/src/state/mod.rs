@@ -5,19 +5,23 @@ mod backlog;
 mod broker;
 mod clock;
 mod command;
-mod compaction;
 mod configure;
 mod consume;
 mod dead_letters;
 mod entry;
 mod group;
 mod incoming;
+mod pop;
 mod position;
 mod queue;
+mod read_ahead;
 mod recent;
+mod references;
 mod restore;
 mod result;
 mod retention;
+mod run;
+mod sealing;
 mod shared_map;
 mod snapshot;
 mod store_times;
@@ -28,13 +32,16 @@ pub use backlog::Backlog;
 pub use broker::{Broker, Checks, Copied, Half, Totals, VERSION, Waiter};
 pub use command::{
     Addresses, Attributes, Back, Command, CommandResult, Content, Delivery, DeliveryTime, Event,
-    NewMessage, Pop, Put, Receipt, Rejection, Stored, Unique,
+    Load, NewMessage, Pop, Put, Receipt, Rejection, Selection, Stored, Unique,
 };
-pub use compaction::{Compaction, Location, Retained};
-pub use entry::{Move, StoredMessage};
+pub use entry::StoredMessage;
+pub(crate) use entry::{message_parts, part_at, part_checksums};
 pub use group::{Group, GroupConfig, Progress, first_offset};
 pub use position::{Name, Position, Target, checksum, dead_topic, key_checksum, retry_topic};
 pub use queue::{Queue, Record};
+pub use references::Retained;
 pub use retention::Retention;
+pub use run::Run;
+pub use sealing::{Location, Object, Records, RunRecords, Segment, Unwritten};
 pub(crate) use snapshot::{read as read_snapshot, write as write_snapshot};
 pub use topic::{QUEUES_MAX, READABLE, Topic, TopicConfig, WRITABLE};

@@ -1,9 +1,12 @@
 //! The index of a queue: each message's position and the checksums by which it is filtered and
-//! found.
+//! found. The records of the newest messages are in memory. Older ones are in sealed segments.
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::position::{Position, Target};
+use super::run::Run;
 use super::shared_map::SharedMap;
 
 /// Number of records per chunk. A chunk is the unit of copy-on-write while a snapshot shares the
@@ -13,7 +16,7 @@ const CHUNK: u64 = 512;
 const RECORD_BYTES: usize = 16;
 
 /// The index record of one message in a queue.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// Permanent position of the message in the log.
     pub place: Position,
@@ -23,6 +26,30 @@ pub struct Record {
     pub id: u32,
     /// Size of the message in the log, in bytes, or 0 if it was stored before log version 4.
     pub bytes: u32,
+}
+
+impl Record {
+    /// Size of an encoded record.
+    pub(crate) const BYTES: usize = 20;
+
+    pub(crate) fn encode(self) -> [u8; Self::BYTES] {
+        let mut out = [0; Self::BYTES];
+        out[..8].copy_from_slice(&self.place.0.to_le_bytes());
+        for (at, number) in [(8, self.tag), (12, self.id), (16, self.bytes)] {
+            out[at..at + 4].copy_from_slice(&number.to_le_bytes());
+        }
+        out
+    }
+
+    pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let (place, both) = (Position(take(&mut bytes)?), take(&mut bytes)?);
+        Some(Self {
+            place,
+            tag: both as u32,
+            id: (both >> 32) as u32,
+            bytes: u32::from_le_bytes(bytes.try_into().ok()?),
+        })
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -63,7 +90,11 @@ impl Chunk {
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
     first: u64,
+    /// Offset of the first record in `chunks`. The messages from `first` up to it are in `runs`.
+    unsealed: u64,
     next: u64,
+    /// The runs by the offset of their last message.
+    runs: SharedMap<u64, Run>,
     /// The chunks by their first offset divided by [`CHUNK`].
     chunks: SharedMap<u64, Arc<Chunk>>,
     /// Time at which the queue received its first message, in milliseconds since the Unix epoch.
@@ -81,9 +112,25 @@ impl Queue {
         self.next
     }
 
-    /// Returns the record at `offset`.
-    pub fn get(&self, offset: u64) -> Option<Record> {
-        if !(self.first..self.next).contains(&offset) {
+    /// Returns the offset of the first message whose record is in memory.
+    pub fn first_unsealed(&self) -> u64 {
+        self.unsealed
+    }
+
+    /// Returns the runs of the sealed messages, the oldest first.
+    pub fn runs(&self) -> impl Iterator<Item = &Run> {
+        self.runs.values()
+    }
+
+    /// Returns the run of the message at `offset`, if the message is retained and sealed.
+    pub fn run_at(&self, offset: u64) -> Option<&Run> {
+        let run = self.runs.iter_from(offset).next();
+        run.filter(|_| offset >= self.first).map(|(_, run)| run)
+    }
+
+    /// Returns the record at `offset` if it is in memory.
+    pub fn unsealed(&self, offset: u64) -> Option<Record> {
+        if !(self.unsealed..self.next).contains(&offset) {
             return None;
         }
         self.chunks
@@ -91,9 +138,9 @@ impl Queue {
             .get((offset % CHUNK) as usize)
     }
 
-    /// Iterates over the offsets and records, starting at `from`.
-    pub fn iter(&self, from: u64) -> impl Iterator<Item = (u64, Record)> {
-        let from = from.max(self.first);
+    /// Iterates over the offsets and records in memory, starting at `from`.
+    pub fn unsealed_from(&self, from: u64) -> impl Iterator<Item = (u64, Record)> {
+        let from = from.max(self.unsealed);
         self.chunks
             .iter_from(from / CHUNK)
             .flat_map(move |(number, chunk)| {
@@ -104,7 +151,7 @@ impl Queue {
             })
     }
 
-    /// Returns the offset of the message at `place`, which was first stored in the entry `index`.
+    /// Returns the offset of the unsealed message at `place`, first stored in the entry `index`.
     /// This visits every chunk, so do not call it under the state lock.
     pub fn find(&self, place: Position, index: u64) -> Option<u64> {
         let chunks = self.chunks.iter().rev();
@@ -116,7 +163,7 @@ impl Queue {
                 .position(|(other, ..)| *other == place)?;
             Some(number * CHUNK + at as u64)
         });
-        offset.filter(|offset| *offset >= self.first)
+        offset.filter(|offset| *offset >= self.unsealed)
     }
 
     /// Appends a record for a message that was first stored in entry `oldest`. Returns its offset.
@@ -159,8 +206,22 @@ impl Queue {
     }
 
     /// Removes the records before `first`, and passes the number of each removed copy to `copy`.
-    pub(super) fn trim(&mut self, first: u64, mut copy: impl FnMut(u64)) {
-        let first = first.clamp(self.first, self.next);
+    pub(super) fn trim(&mut self, first: u64, copy: impl FnMut(u64)) {
+        self.first = first.clamp(self.first, self.next);
+        while let Some(last) = self.runs.first_key().copied().filter(|it| *it < self.first) {
+            self.runs.remove(&last);
+        }
+        self.drop_records(self.first, copy);
+    }
+
+    /// Replaces the first records in memory with their run.
+    pub(super) fn seal(&mut self, run: Run) {
+        self.drop_records(run.end, |_| {});
+        self.runs.insert(run.end - 1, run);
+    }
+
+    fn drop_records(&mut self, first: u64, mut copy: impl FnMut(u64)) {
+        let first = first.clamp(self.unsealed, self.next);
         let chunks = self
             .chunks
             .iter()
@@ -168,7 +229,7 @@ impl Queue {
         for (number, chunk) in chunks.filter(|(_, chunk)| chunk.highest >= Position::copy(0)) {
             for (offset, (place, ..)) in (number * CHUNK..).zip(&chunk.records) {
                 if let Target::Copy(number) = place.target()
-                    && (self.first..first).contains(&offset)
+                    && (self.unsealed..first).contains(&offset)
                 {
                     copy(number);
                 }
@@ -177,16 +238,34 @@ impl Queue {
         if first == self.next {
             self.chunks = SharedMap::default();
         } else {
-            for number in self.first / CHUNK..first / CHUNK {
+            for number in self.unsealed / CHUNK..first / CHUNK {
                 self.chunks.remove(&number);
             }
         }
-        self.first = first;
+        self.unsealed = first;
     }
 
     /// Returns a lower bound for the entries in which the queue's messages were first stored.
     pub(super) fn oldest(&self) -> Option<u64> {
-        self.chunks.values().map(|chunk| chunk.oldest).min()
+        let sealed = self.runs().map(|run| run.oldest);
+        sealed.chain(self.chunks.values().map(|it| it.oldest)).min()
+    }
+
+    /// Returns the start of the queue and its runs for a snapshot, unless it has no runs.
+    pub(super) fn sealed_part(&self) -> Option<(u64, Vec<&Run>)> {
+        (self.first < self.unsealed).then(|| (self.first, self.runs().collect()))
+    }
+
+    /// Restores the output of [`Queue::sealed_part`]. Returns `None` if it is invalid.
+    pub(super) fn set_sealed_part(&mut self, (first, runs): (u64, Vec<Run>)) -> Option<()> {
+        let is_valid = runs.iter().all(|run| run.start < run.end)
+            && runs.windows(2).all(|two| two[0].end == two[1].start)
+            && (runs.first()?.start..runs.first()?.end).contains(&first)
+            && runs.last()?.end == self.unsealed;
+        is_valid.then(|| {
+            self.first = first;
+            self.runs = runs.into_iter().map(|run| (run.end - 1, run)).collect();
+        })
     }
 
     /// Appends the record sizes of each chunk, or nothing if no size is known.
@@ -202,7 +281,7 @@ impl Queue {
 
     /// Reads the output of [`Queue::write_sizes`]. Returns `None` if it is invalid.
     pub(super) fn read_sizes(&mut self, mut bytes: &[u8]) -> Option<()> {
-        let mut number = self.first / CHUNK;
+        let mut number = self.unsealed / CHUNK;
         while !bytes.is_empty() {
             let count = usize::try_from(take(&mut bytes)?).ok()?;
             let (sizes, rest) = bytes.split_at_checked(count.checked_mul(4)?)?;
@@ -216,9 +295,9 @@ impl Queue {
         Some(())
     }
 
-    /// Appends the queue's snapshot encoding to `out`.
+    /// Appends the snapshot encoding of the records in memory to `out`.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
-        for number in [self.first, self.next, self.since_ms] {
+        for number in [self.unsealed, self.next, self.since_ms] {
             out.extend(number.to_le_bytes());
         }
         for chunk in self.chunks.values() {
@@ -234,8 +313,11 @@ impl Queue {
 
     /// Reads the output of [`Queue::write`]. Returns `None` if it is invalid.
     pub(super) fn read(mut bytes: &[u8]) -> Option<Self> {
+        let first = take(&mut bytes)?;
         let mut queue = Self {
-            first: take(&mut bytes)?,
+            first,
+            unsealed: first,
+            runs: SharedMap::default(),
             next: take(&mut bytes)?,
             since_ms: take(&mut bytes)?,
             chunks: SharedMap::default(),
@@ -298,18 +380,22 @@ mod tests {
             read.read_sizes(&sizes).unwrap();
             for queue in [&queue, &read] {
                 assert_eq!((queue.first(), queue.next()), (first, 2_000));
-                assert_eq!(queue.get(first.wrapping_sub(1)), None);
-                assert_eq!(queue.get(2_000), None);
+                assert_eq!(queue.unsealed(first.wrapping_sub(1)), None);
+                assert_eq!(queue.unsealed(2_000), None);
                 for offset in [0, 511, 512, 1_999] {
                     let found = queue.find(record(offset).place, offset + 1);
                     assert_eq!(found, (offset >= first).then_some(offset));
                 }
-                let there: Vec<u64> = queue.iter(0).map(|(offset, _)| offset).collect();
+                let there: Vec<u64> = queue.unsealed_from(0).map(|(offset, _)| offset).collect();
                 assert_eq!(there, (first..2_000).collect::<Vec<_>>());
-                assert!(queue.iter(0).all(|(offset, found)| found == record(offset)));
+                assert!(
+                    queue
+                        .unsealed_from(0)
+                        .all(|(offset, found)| found == record(offset))
+                );
             }
             assert_eq!(read.push(record(9), 3), 2_000);
-            assert_eq!(read.get(2_000), Some(record(9)));
+            assert_eq!(read.unsealed(2_000), Some(record(9)));
             assert_eq!(read.oldest(), Some(3.min(first / 512 * 512 + 1)));
             assert!(Queue::read(&bytes[..bytes.len() - 1]).is_none());
         }

@@ -2,9 +2,12 @@
 //! lost response gets the location of the stored message.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::hash::BuildHasher as _;
 use std::io::{self, Write};
+use std::sync::Arc;
 
-use diwan_log::Table;
+use foldhash::fast::RandomState;
+use hashbrown::HashTable;
 use serde::{Deserialize, Serialize};
 
 use super::command::{Stored, Unique};
@@ -16,94 +19,184 @@ const WINDOW_MS: u64 = 600_000;
 /// Maximum number of messages in the deduplication window.
 const COUNT_MAX: usize = 200_000;
 
-/// A remembered message: its topic checksum, its content checksum and its location.
-type RecentMessage = (u32, u32, Stored);
+/// Number of messages in a chunk, which is the unit that a snapshot shares with the live state.
+const CHUNK: usize = 512;
+/// Size of a message in a snapshot.
+const BYTES: usize = 52;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
+struct Remembered {
+    since_ms: u64,
+    id: [u8; 16],
+    topic_crc: u32,
+    body_crc: u32,
+    queue: u32,
+    offset: u64,
+    place: Position,
+}
+
+/// Messages in the order of their arrival. Each has a number, which wraps around.
+#[derive(Clone, Debug, Default)]
+struct Ring {
+    chunks: VecDeque<Arc<Vec<Remembered>>>,
+    /// Number of the first message of the first chunk.
+    base: u32,
+    /// Number of messages in the first chunk that have been removed.
+    removed: usize,
+}
+
+impl Ring {
+    fn get(&self, number: u32) -> &Remembered {
+        let at = number.wrapping_sub(self.base) as usize;
+        &self.chunks[at / CHUNK][at % CHUNK]
+    }
+
+    fn get_mut(&mut self, number: u32) -> &mut Remembered {
+        let at = number.wrapping_sub(self.base) as usize;
+        &mut Arc::make_mut(&mut self.chunks[at / CHUNK])[at % CHUNK]
+    }
+
+    /// Appends a message, and returns its number.
+    fn push(&mut self, message: Remembered) -> u32 {
+        if self.chunks.back().is_none_or(|last| last.len() == CHUNK) {
+            self.chunks.push_back(Arc::new(Vec::with_capacity(CHUNK)));
+        }
+        let last = self.chunks.len() - 1;
+        let at = last * CHUNK + self.chunks[last].len();
+        Arc::make_mut(&mut self.chunks[last]).push(message);
+        self.base.wrapping_add(at as u32)
+    }
+
+    fn oldest(&self) -> Option<(u32, &Remembered)> {
+        let message = self.chunks.front()?.get(self.removed)?;
+        Some((self.base.wrapping_add(self.removed as u32), message))
+    }
+
+    fn remove_oldest(&mut self) {
+        self.removed += 1;
+        if self.removed == CHUNK {
+            self.chunks.pop_front();
+            (self.base, self.removed) = (self.base.wrapping_add(CHUNK as u32), 0);
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
 pub(super) struct Recent {
-    by_id: Table<[u8; 16], RecentMessage>,
-    order: VecDeque<(u64, [u8; 16])>,
+    ring: Ring,
+    /// The number of each message by its ID. It holds nothing else, so that it fits in a CPU cache.
+    by_id: HashTable<u32>,
+    /// Its random seed does not affect the state, because no order depends on it.
+    hasher: RandomState,
     /// Number of messages evicted early because the window was full.
     pub(super) forgotten_early: u64,
 }
 
-impl Default for Recent {
-    fn default() -> Self {
-        Self {
-            // The hash seed is fixed. The IDs come from untrusted clients, but no ordering depends
-            // on them.
-            by_id: Table::new(0x6d71),
-            order: VecDeque::new(),
-            forgotten_early: 0,
-        }
-    }
-}
-
 impl Recent {
+    fn number_of(&self, id: &[u8; 16]) -> Option<u32> {
+        let has_id = |number: &u32| self.ring.get(*number).id == *id;
+        self.by_id.find(self.hasher.hash_one(id), has_id).copied()
+    }
+
     /// Returns the location of a remembered message with the same ID, topic and content.
     pub(super) fn find(&self, topic: &Name, unique: &Unique) -> Option<Stored> {
-        let (its_topic, body_crc, stored) = self.by_id.get(&unique.id)?;
-        let is_same = *its_topic == checksum(topic) && *body_crc == unique.body_crc;
+        let known = self.ring.get(self.number_of(&unique.id)?);
+        let is_same = known.topic_crc == checksum(topic) && known.body_crc == unique.body_crc;
         is_same.then_some(Stored {
+            queue: known.queue,
+            offset: known.offset,
+            place: known.place,
             is_repeated: true,
-            ..*stored
         })
     }
 
     pub(super) fn add(&mut self, topic: &Name, unique: &Unique, stored: Stored, now_ms: u64) {
-        let known = (checksum(topic), unique.body_crc, stored);
-        if self.by_id.insert(unique.id, known).is_none() {
-            self.order.push_back((now_ms, unique.id));
-        }
-        while let Some((since_ms, id)) = self.order.front() {
-            let is_over = since_ms + WINDOW_MS < now_ms;
-            if !is_over && self.order.len() <= COUNT_MAX {
+        self.insert(Remembered {
+            since_ms: now_ms,
+            id: unique.id,
+            topic_crc: checksum(topic),
+            body_crc: unique.body_crc,
+            queue: stored.queue,
+            offset: stored.offset,
+            place: stored.place,
+        });
+        while let Some((number, oldest)) = self.ring.oldest() {
+            let is_over = oldest.since_ms + WINDOW_MS < now_ms;
+            if !is_over && self.len() <= COUNT_MAX {
                 break;
             }
             self.forgotten_early += u64::from(!is_over);
-            self.by_id.remove(id);
-            self.order.pop_front();
+            let hash = self.hasher.hash_one(oldest.id);
+            if let Ok(entry) = self.by_id.find_entry(hash, |it| *it == number) {
+                entry.remove();
+            }
+            self.ring.remove_oldest();
+        }
+    }
+
+    /// Remembers a message. If its ID is known, it replaces the earlier one and expires in its place.
+    fn insert(&mut self, message: Remembered) {
+        if let Some(number) = self.number_of(&message.id) {
+            let known = self.ring.get_mut(number);
+            *known = Remembered {
+                since_ms: known.since_ms,
+                ..message
+            };
+        } else {
+            let number = self.ring.push(message);
+            let hash_of = |number: &u32| self.hasher.hash_one(self.ring.get(*number).id);
+            self.by_id.insert_unique(hash_of(&number), number, hash_of);
         }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.order.len()
+        self.by_id.len()
+    }
+
+    /// Returns the size of the output of [`Recent::write`].
+    pub(super) fn bytes(&self) -> usize {
+        self.len() * BYTES
     }
 
     pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        for (since_ms, id) in &self.order {
-            let Some((topic, body_crc, stored)) = self.by_id.get(id) else {
-                continue;
-            };
-            out.write_all(&since_ms.to_le_bytes())?;
-            out.write_all(id)?;
-            out.write_all(&topic.to_le_bytes())?;
-            out.write_all(&body_crc.to_le_bytes())?;
-            out.write_all(&stored.queue.to_le_bytes())?;
-            out.write_all(&stored.offset.to_le_bytes())?;
-            out.write_all(&stored.place.0.to_le_bytes())?;
+        let (mut bytes, mut removed) = (Vec::new(), self.ring.removed);
+        for chunk in &self.ring.chunks {
+            bytes.clear();
+            for message in &chunk[std::mem::take(&mut removed)..] {
+                bytes.extend(message.since_ms.to_le_bytes());
+                bytes.extend(message.id);
+                bytes.extend(message.topic_crc.to_le_bytes());
+                bytes.extend(message.body_crc.to_le_bytes());
+                bytes.extend(message.queue.to_le_bytes());
+                bytes.extend(message.offset.to_le_bytes());
+                bytes.extend(message.place.0.to_le_bytes());
+            }
+            out.write_all(&bytes)?;
         }
         Ok(())
     }
 
     /// Reads the output of [`Recent::write`].
     pub(super) fn read(bytes: &[u8]) -> Self {
-        const BYTES: usize = 52;
-        let mut recent = Self::default();
+        let mut recent = Self {
+            by_id: HashTable::with_capacity(bytes.len() / BYTES),
+            ..Self::default()
+        };
         for one in bytes.chunks_exact(BYTES) {
             let u32_at =
                 |at: usize| u32::from_le_bytes([one[at], one[at + 1], one[at + 2], one[at + 3]]);
             let u64_at = |at: usize| u64::from(u32_at(at)) | u64::from(u32_at(at + 4)) << 32;
             let mut id = [0; 16];
             id.copy_from_slice(&one[8..24]);
-            let stored = Stored {
+            recent.insert(Remembered {
+                since_ms: u64_at(0),
+                id,
+                topic_crc: u32_at(24),
+                body_crc: u32_at(28),
                 queue: u32_at(32),
                 offset: u64_at(36),
                 place: Position(u64_at(44)),
-                is_repeated: false,
-            };
-            recent.order.push_back((u64_at(0), id));
-            recent.by_id.insert(id, (u32_at(24), u32_at(28), stored));
+            });
         }
         recent
     }
@@ -126,5 +219,47 @@ impl Withdrawn {
 
     pub(super) fn contains(&self, place: Position) -> bool {
         self.0.contains_key(&place)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test")]
+    use super::*;
+
+    #[test]
+    fn the_window_matches_a_list_across_chunks_snapshots_and_the_wrap_of_its_numbers() {
+        let (mut recent, topic) = (Recent::default(), Name::from("t"));
+        recent.ring.base = u32::MAX - 700;
+        let unique = |id: u64| Unique {
+            id: u128::from(id).to_le_bytes(),
+            body_crc: 1,
+        };
+        let mut list = VecDeque::<(u64, u64, u64)>::new();
+        for offset in 0..5_000_u64 {
+            let (id, now_ms) = (offset * offset % 2_003, offset * 700);
+            let known = list.iter_mut().find(|(_, known, _)| *known == id);
+            let found = recent.find(&topic, &unique(id));
+            assert_eq!(found.map(|it| it.offset), known.as_ref().map(|it| it.2));
+            match known {
+                Some(known) => known.2 = offset,
+                None => list.push_back((now_ms, id, offset)),
+            }
+            list.retain(|(since_ms, ..)| since_ms + WINDOW_MS >= now_ms);
+            let stored = Stored {
+                queue: 0,
+                offset,
+                place: Position(0),
+                is_repeated: false,
+            };
+            recent.add(&topic, &unique(id), stored, now_ms);
+            assert_eq!(recent.len(), list.len());
+            if offset == 4_000 {
+                let mut bytes = Vec::new();
+                recent.write(&mut bytes).unwrap();
+                assert_eq!(bytes.len(), recent.bytes());
+                recent = Recent::read(&bytes);
+            }
+        }
     }
 }

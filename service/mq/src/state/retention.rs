@@ -1,8 +1,9 @@
 //! Retention: deletes expired messages from the index.
 //!
 //! Index records carry no timestamp. A message's age is derived from the log entry that first
-//! stored it, using *marks* that pair a wall time with a log index. Deleting a record frees no disk
-//! space by itself. Compaction later truncates the entries that are no longer referenced.
+//! stored it, using *marks* that pair a wall time with a log index. The sealed messages of a run
+//! expire together, when the newest of them is old. Deleting a record frees no disk space by itself.
+//! A segment's file is rewritten or deleted later.
 
 use serde::{Deserialize, Serialize};
 
@@ -61,10 +62,10 @@ impl Broker {
                 // one. The newest obsolete mark also stays, so that a later pass finds an old mark.
                 let obsolete = self.old_marks(now_ms, batch.horizon_ms.max(rule.keep_ms));
                 self.head.marks.drain(..obsolete.saturating_sub(1));
-                // The offsets of released entries can be dropped, because a copied message carries
-                // its own store time.
-                self.head.clock.forget_before(self.head.compaction.released);
-                self.sweep_locations(BATCH_VISITS as usize / 4);
+                // A segment file has store times, but a slow node may not have written it yet.
+                let oldest = self.segments().next().map(|segment| segment.first);
+                let needed = oldest.unwrap_or(self.head.sealed + 1);
+                self.head.clock.forget_before(needed);
                 (BATCH_VISITS, batch.from)
             }
             None if old == 0 => return CommandResult::Done,
@@ -93,8 +94,7 @@ impl Broker {
                 // Check the first message before consulting the groups: most queues have no old
                 // message, and there may be many groups.
                 let mut visits = 1;
-                let head = queue.get(queue.first());
-                if head.is_some_and(|record| self.oldest_of(record.place) < before) {
+                if self.first_young(queue, before, queue.first() + 1) > queue.first() {
                     let end = queue.first().saturating_add(budget);
                     let first = self.first_kept((name, number, queue), rule, now_ms, before, end);
                     self.trim(name, number, first);
@@ -192,7 +192,15 @@ impl Broker {
     /// Returns the offset of the first message that was stored in entry `before` or later. The
     /// search stops at offset `end`.
     fn first_young(&self, queue: &Queue, before: u64, end: u64) -> u64 {
-        let mut records = queue.iter(0);
+        let end = end.max(queue.first());
+        for run in queue.runs() {
+            if run.newest >= before {
+                return run.start.max(queue.first());
+            } else if run.end >= end {
+                return end;
+            }
+        }
+        let mut records = queue.unsealed_from(0);
         let young =
             records.find(|(offset, one)| *offset >= end || self.oldest_of(one.place) >= before);
         young.map_or(queue.next(), |(offset, _)| offset)

@@ -8,9 +8,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::broker::Broker;
-use super::position::Position;
-use super::queue::{Queue, take};
+use super::queue::{Queue, Record, take};
 use super::recent::Recent;
+use super::sealing::RunRecords;
 use super::topic::Topic;
 
 const HEAD: u8 = 0;
@@ -25,8 +25,12 @@ const RECENT: u8 = 7;
 const END: u8 = 8;
 /// Part kind for the record sizes of the preceding queue. Written from log version 4 on.
 const SIZES: u8 = 9;
-/// Part kind for the locations of messages that were copied forward. Written from log version 4 on.
-const LOCATIONS: u8 = 10;
+/// Part kind for the runs of the preceding queue. This and the following kinds are written only
+/// after a segment has been sealed.
+const RUNS: u8 = 11;
+const SEGMENTS: u8 = 12;
+/// Part kind for the records of a segment whose file is not written yet.
+const UNWRITTEN: u8 = 13;
 
 pub(crate) fn write(state: &Broker, out: &mut dyn Write) -> io::Result<()> {
     json(HEAD, &state.head, out)?;
@@ -37,7 +41,10 @@ pub(crate) fn write(state: &Broker, out: &mut dyn Write) -> io::Result<()> {
         part(kind, &bytes, out)?;
         bytes.clear();
         queue.write_sizes(&mut bytes);
-        optional_part(SIZES, &bytes, out)
+        optional_part(SIZES, &bytes, out)?;
+        queue
+            .sealed_part()
+            .map_or(Ok(()), |runs| json(RUNS, &runs, out))
     };
     for topic in state.topics.values() {
         json(TOPIC, &topic.config, out)?;
@@ -51,17 +58,49 @@ pub(crate) fn write(state: &Broker, out: &mut dyn Write) -> io::Result<()> {
     }
     json(WAITING, &state.waiting, out)?;
     json(COPIES, &state.copies, out)?;
-    let mut locations = Vec::new();
-    for (origin, (copy, size)) in state.locations.iter() {
-        for number in [origin.0, copy.0, u64::from(*size)] {
-            locations.extend(number.to_le_bytes());
-        }
+    if state.segments.len() > 0 {
+        json(SEGMENTS, &state.segments, out)?;
     }
-    optional_part(LOCATIONS, &locations, out)?;
-    let mut recent = Vec::new();
-    state.recent.write(&mut recent)?;
-    part(RECENT, &recent, out)?;
+    for (segment, runs) in state.unwritten.iter() {
+        part(UNWRITTEN, &write_unwritten(*segment, runs), out)?;
+    }
+    part_header(RECENT, state.recent.bytes(), out)?;
+    state.recent.write(out)?;
     part(END, &[], out)
+}
+
+fn write_unwritten(segment: u64, runs: &[RunRecords]) -> Vec<u8> {
+    let mut out = segment.to_le_bytes().to_vec();
+    for run in runs {
+        let (name, count) = (run.topic.len() as u64, run.records.len() as u64);
+        for number in [name, count, run.queue.into(), run.start] {
+            out.extend(number.to_le_bytes());
+        }
+        out.extend(run.topic.as_bytes());
+        out.extend(run.records.iter().flat_map(|record| record.encode()));
+    }
+    out
+}
+
+fn read_unwritten(mut bytes: &[u8]) -> Option<(u64, Vec<RunRecords>)> {
+    let (segment, mut runs) = (take(&mut bytes)?, Vec::new());
+    while !bytes.is_empty() {
+        let (name, count) = (take(&mut bytes)? as usize, take(&mut bytes)? as usize);
+        let (queue, start) = (take(&mut bytes)? as u32, take(&mut bytes)?);
+        let (name, rest) = bytes.split_at_checked(name)?;
+        let (records, rest) = rest.split_at_checked(count.checked_mul(Record::BYTES)?)?;
+        bytes = rest;
+        runs.push(RunRecords {
+            topic: std::str::from_utf8(name).ok()?.into(),
+            queue,
+            start,
+            records: records
+                .chunks(Record::BYTES)
+                .map(Record::decode)
+                .collect::<Option<_>>()?,
+        });
+    }
+    Some((segment, runs))
 }
 
 fn json(kind: u8, value: &impl Serialize, out: &mut dyn Write) -> io::Result<()> {
@@ -77,9 +116,13 @@ fn optional_part(kind: u8, bytes: &[u8], out: &mut dyn Write) -> io::Result<()> 
 }
 
 fn part(kind: u8, bytes: &[u8], out: &mut dyn Write) -> io::Result<()> {
-    out.write_all(&[kind])?;
-    out.write_all(&(bytes.len() as u64).to_le_bytes())?;
+    part_header(kind, bytes.len(), out)?;
     out.write_all(bytes)
+}
+
+fn part_header(kind: u8, bytes: usize, out: &mut dyn Write) -> io::Result<()> {
+    out.write_all(&[kind])?;
+    out.write_all(&(bytes as u64).to_le_bytes())
 }
 
 pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
@@ -96,7 +139,7 @@ pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
         }
         let queue =
             || Queue::read(&bytes).ok_or_else(|| wrong("corrupt snapshot: invalid queue index"));
-        if !matches!(kind[0], QUEUE | SIZES)
+        if !matches!(kind[0], QUEUE | SIZES | RUNS)
             && let Some(topic) = topic.take()
         {
             state
@@ -120,17 +163,20 @@ pub(crate) fn read(input: &mut dyn Read) -> io::Result<Broker> {
                 let read = queue.and_then(|queue| queue.read_sizes(&bytes));
                 read.ok_or_else(|| wrong("corrupt snapshot: invalid message sizes"))?;
             }
-            LOCATIONS => {
-                let mut rest = &bytes[..];
-                while !rest.is_empty() {
-                    let mut next = || {
-                        take(&mut rest)
-                            .ok_or_else(|| wrong("corrupt snapshot: invalid message locations"))
-                    };
-                    let (origin, copy, size) =
-                        (Position(next()?), Position(next()?), next()? as u32);
-                    state.locations.insert(origin, (copy, size));
-                }
+            RUNS => {
+                let (queue, runs) = (
+                    topic.as_mut().and_then(|it| it.queues.last_mut()),
+                    parse(&bytes)?,
+                );
+                let read = queue.and_then(|queue| queue.set_sealed_part(runs));
+                read.ok_or_else(|| wrong("corrupt snapshot: invalid runs"))?;
+            }
+            SEGMENTS => state.segments = parse(&bytes)?,
+            UNWRITTEN => {
+                let read = read_unwritten(&bytes);
+                let (segment, runs) =
+                    read.ok_or_else(|| wrong("corrupt snapshot: invalid segment records"))?;
+                state.unwritten.insert(segment, Arc::new(runs));
             }
             KEYS => state.keys = queue()?,
             GROUP => {

@@ -45,6 +45,11 @@ impl TopicConfig {
         }
     }
 
+    /// Returns the number of queues that are read or written.
+    pub fn queues(&self) -> u32 {
+        self.read_queues.max(self.write_queues)
+    }
+
     /// Returns the `message.type` attribute, or an empty string if it is not set.
     pub fn message_type(&self) -> &str {
         let kind = self.attributes.get("message.type");
@@ -78,7 +83,7 @@ impl Topic {
     /// Adds queues until their number matches the configuration. Queues are never removed, because
     /// they may hold unconsumed messages.
     pub(super) fn grow(&mut self) {
-        let count = self.config.read_queues.max(self.config.write_queues);
+        let count = self.config.queues();
         if self.queues.len() < count as usize {
             self.queues.resize_with(count as usize, Queue::default);
         }

@@ -5,6 +5,7 @@
 //! without that suffix.
 
 use std::borrow::Cow;
+use std::sync::atomic::Ordering::Relaxed;
 
 use diwan_raft::{Identity, PeerId, Raft};
 
@@ -14,10 +15,15 @@ use crate::group::Hosted;
 /// Separator between a group name and the cluster suffix.
 const MARK: char = '@';
 
+/// Returns a group's name without its cluster suffix.
+pub(crate) fn without_cluster(name: &str) -> &str {
+    name.rsplit_once(MARK).map_or(name, |(group, _)| group)
+}
+
 impl Node {
     /// Returns a group's name as used in messages, with the cluster suffix if there is one.
     pub(crate) fn name_for_members<'a>(&self, group: &'a str) -> Cow<'a, str> {
-        match self.directory.borrow().cluster() {
+        match self.shared.directory().cluster() {
             Some(cluster) => format!("{group}{MARK}{cluster}").into(),
             None => group.into(),
         }
@@ -26,15 +32,15 @@ impl Node {
     /// Returns the index of the group named in a member's message. A node without any log joins the
     /// first cluster that contacts it.
     pub(crate) fn place_for_members(&self, said: &str) -> Option<usize> {
-        let own = self.directory.borrow().cluster().map(str::to_owned);
+        let own = self.shared.directory().cluster().map(str::to_owned);
         let marked = said.rsplit_once(MARK);
         match (own, marked) {
             (Some(own), Some((group, cluster))) if own == cluster => self.place_of(group),
             (Some(_), _) => None,
             (None, _) if self.place_of(said).is_some() => self.place_of(said),
-            (None, Some((group, cluster))) if self.has_no_log() => {
+            (None, Some((group, cluster))) if !self.shared.has_log.load(Relaxed) => {
                 let place = self.place_of(group)?;
-                let joined = self.directory.borrow_mut().set_cluster(cluster);
+                let joined = self.shared.directory().set_cluster(cluster);
                 if let Err(error) = joined {
                     self.fail(error.to_string());
                     return None;
@@ -53,15 +59,18 @@ impl Node {
         from: &PeerId,
         sender: Option<Identity>,
     ) {
-        let group = name.rsplit_once(MARK).map_or(name, |(group, _)| group);
-        if let Some(place) = self.place_of(group) {
+        if let Some(place) = self.place_of(without_cluster(name)) {
             self.with_group(place, |hosted| {
                 hosted.watching_identity(|raft| raft.observe_identity(from, sender));
             });
         }
     }
 
-    fn has_no_log(&self) -> bool {
+    /// Records whether a group has started a log. The node then no longer joins another cluster.
+    pub(super) fn note_log(&self) {
+        if self.shared.has_log.load(Relaxed) {
+            return;
+        }
         let mut is_empty = true;
         self.each_group(|hosted| {
             let status = hosted.group.raft().status();
@@ -70,7 +79,7 @@ impl Node {
             let is_new = status.configuration.is_empty() || status.term == 0;
             is_empty &= status.last.index == 0 && is_new;
         });
-        is_empty
+        self.shared.has_log.fetch_or(!is_empty, Relaxed);
     }
 }
 

@@ -20,10 +20,13 @@ use crate::group::Hosted;
 use crate::peers::{self, Peers};
 use crate::traffic::Open;
 
+/// Sends the response to a request in its own frame.
+pub(crate) type Respond = Box<dyn FnOnce(Message)>;
+
 /// Destination for the response to a request.
 pub(crate) enum Reply {
     /// The response is sent in its own frame.
-    Frame(Responder, RequestKind),
+    Frame(Respond, RequestKind),
     /// The response is sent in a batch.
     Batch {
         back: Peer,
@@ -95,7 +98,7 @@ impl Node {
         let mut message = wire::answer(body, reply.kind());
         identity::attach(&mut message, own);
         match reply {
-            Reply::Frame(mut responder, _) => respond(&mut responder, &message),
+            Reply::Frame(respond, _) => respond(message),
             Reply::Batch {
                 back, group, token, ..
             } => {
@@ -134,7 +137,16 @@ impl Node {
         caller: Caller,
         items: impl Iterator<Item = Result<batch::Item, BatchError>>,
     ) {
+        let mut passed_on = Vec::new();
         for item in self.sort_out(items, true) {
+            if self
+                .companion
+                .as_ref()
+                .is_some_and(|it| it.hosts_id(item.group))
+            {
+                passed_on.push(Ok(item));
+                continue;
+            }
             let Some(kind) = RequestKind::of_message(&item.message) else {
                 continue;
             };
@@ -161,6 +173,10 @@ impl Node {
                     self.reply(reply, diwan_raft::Body::Error { code, message }, None);
                 }
             }
+        }
+        if let Some(companion) = self.companion.as_ref().filter(|_| !passed_on.is_empty()) {
+            let back = back.clone();
+            companion.run(move |node| node.on_requests(&back, caller, passed_on.into_iter()));
         }
     }
 
@@ -233,7 +249,7 @@ impl Node {
     }
 
     /// Handles a Raft request from another member.
-    pub(crate) fn receive(&self, request: wire::Request, mut reply: Reply) {
+    pub(crate) fn receive(&self, request: wire::Request, reply: Reply) {
         let place = if request.to == self.id {
             self.place_for_members(&request.group)
         } else {
@@ -251,9 +267,6 @@ impl Node {
             let code = diwan_raft::ErrorCode::Other(1012);
             return self.reply(reply, diwan_raft::Body::Error { code, message: why }, None);
         };
-        if let Reply::Frame(responder, _) = &mut reply {
-            responder.defer();
-        }
         let token = Token(self.next_token.get());
         self.next_token.set(token.0 + 1);
         self.responders.borrow_mut().insert(token, reply);

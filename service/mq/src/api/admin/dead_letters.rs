@@ -26,7 +26,7 @@ fn dead_records(state: &Broker, group: &str, limit: usize) -> Vec<(u32, u64, Pos
         .flat_map(|topic| topic.queues())
         .flat_map(|(number, queue)| {
             queue
-                .iter(0)
+                .unsealed_from(0)
                 .map(move |(offset, record)| (number, offset, record.place))
         });
     records.take(limit).collect()
@@ -163,6 +163,7 @@ async fn remove_batch(messages: &Messages, group: &str, resends: bool) -> Result
             after_ms: Some(0),
             times_max: u32::MAX,
             bytes: letter.message.bytes,
+            from: Some((topic.clone(), letter.queue, letter.offset)),
         })
     });
     for again in again.collect::<Vec<_>>().chunks(Broker::BATCH_MAX) {

@@ -22,26 +22,23 @@ const SORT_FIELDS: [&str; 3] = ["name", "lag", "dead"];
 fn clients(messages: &Messages, group: &str) -> BTreeMap<String, ConsumerClient> {
     let mut all = BTreeMap::new();
     for log in messages.all() {
-        let remoting = log
-            .clients()
-            .consumers(group)
-            .into_iter()
-            .map(|(id, member)| {
-                let subscriptions = member
-                    .consumer
-                    .unwrap_or_default()
-                    .subscriptions
-                    .into_iter();
-                ConsumerClient {
-                    id,
-                    address: member.link.peer.to_string(),
-                    language: member.language.to_owned(),
-                    subscriptions: subscriptions
-                        .map(|(topic, it)| (topic, it.expression))
-                        .collect(),
-                }
-            });
-        let clients = remoting.chain(log.grpc_clients().consumers(group));
+        let remoting = log.clients().consumers(group).into_iter();
+        let remoting = remoting.map(|(id, member)| {
+            let subscriptions = member.consumer.unwrap_or_default().subscriptions;
+            (id, member.link.peer, member.language, subscriptions)
+        });
+        let grpc = log.grpc_clients().consumers(group).into_iter();
+        let grpc = grpc.map(|it| (it.id, it.peer, "gRPC", it.subscriptions));
+        let clients = remoting.chain(grpc);
+        let clients = clients.map(|(id, peer, language, subscriptions)| ConsumerClient {
+            id,
+            address: peer.to_string(),
+            language: language.to_owned(),
+            subscriptions: subscriptions
+                .into_iter()
+                .map(|(topic, it)| (topic, it.expression.clone()))
+                .collect(),
+        });
         all.extend(clients.map(|client| (client.id.clone(), client)));
     }
     all

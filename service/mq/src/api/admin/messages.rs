@@ -16,6 +16,8 @@ use crate::state::{Broker, DeliveryTime, Position, checksum};
 
 /// The maximum number of messages of one log in a response.
 pub(super) const COUNT_MAX: usize = 1_000;
+/// The maximum number of messages that a search by unique ID compares.
+const SAME_ID_MAX: usize = 256;
 
 pub(super) async fn send(messages: Messages, call: Call) -> Reply<SentMessage> {
     let topic = call.path("topic");
@@ -173,12 +175,8 @@ async fn tail_of(
     let mut found = Vec::new();
     for (queue, offset) in (0..).zip(&mut next) {
         while found.len() < limit {
-            let record = {
-                let state = messages.state().lock();
-                let queue = state.topic(name).and_then(|topic| topic.queue(queue));
-                queue.and_then(|queue| queue.iter(*offset).next())
-            };
-            let Some((at, record)) = record else {
+            let records = messages.records(name, queue, *offset, 1).await;
+            let Some((at, record)) = records.map_err(ApiError::internal)?.pop() else {
                 break;
             };
             *offset = at + 1;
@@ -234,17 +232,24 @@ async fn find(messages: &Messages, wanted: &str) -> Result<Option<Message>, ApiE
     // A retry or a dead letter is shown as its source message, with its state in each group.
     let offset_id = position(messages, wanted)
         .map(|place| messages.origin(place).map_or(place, |copy| copy.of));
-    let scan = messages.scan(move |state| {
-        let mut found = Vec::new();
-        for (name, topic) in state.topics().filter(|(name, _)| !name.starts_with('%')) {
-            for (number, queue) in topic.queues() {
-                let records = queue.iter(0);
-                let same = records.filter(|(_, one)| one.id == sum || Some(one.place) == offset_id);
-                found.extend(
-                    same.map(|(offset, one)| (name.clone(), number, offset, one.place, None)),
-                );
-            }
+    let queued = match offset_id {
+        Some(place) => {
+            let find = messages.scan_segments(move |reader| reader.find(None, place));
+            find.await.map(Vec::from_iter)
         }
+        None => Ok(Vec::new()),
+    };
+    let mut queued = queued.map_err(ApiError::internal)?;
+    if queued.is_empty() {
+        // Some clients' unique IDs also parse as offset IDs.
+        let search = messages.search(None, move |_| [sum].into(), 0, SAME_ID_MAX);
+        queued = search.await.map_err(ApiError::internal)?;
+        queued.reverse();
+    }
+    let scan = messages.scan(move |state| {
+        let queued = queued.into_iter().filter(|it| !it.topic.starts_with('%'));
+        let mut found =
+            Vec::from_iter(queued.map(|it| (it.topic, it.queue, it.offset, it.place, None)));
         let timed = state
             .timed()
             .map(|(_, place, one)| (place, one, "its time"));

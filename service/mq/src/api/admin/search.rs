@@ -1,6 +1,7 @@
 //! `GET /mq/v1/messages`: finds the newest messages by topic, key, tag and time.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 
@@ -11,7 +12,8 @@ use diwan_admin::{ApiError, Period};
 
 use super::messages::{COUNT_MAX, describe};
 use crate::api::{Messages, offsets, produce};
-use crate::state::{Broker, Name, Position, Target, checksum};
+use crate::segment::{Queued, Reader, SegmentError};
+use crate::state::{Broker, Name, checksum, key_checksum};
 
 const DEFAULT_LIMIT: usize = 100;
 /// The maximum number of messages of one log that a search by key reads.
@@ -19,68 +21,59 @@ const KEYED_MAX: usize = 10_000;
 /// The size at which a response ends early.
 const BODIES_BYTES_MAX: usize = 32 << 20;
 
-/// The topic, queue, offset and position of a message that may match.
-type Candidate = (Name, u32, u64, Position);
+/// The number of records that a search by tag reads at a time.
+const PAGE_RECORDS: u64 = 1_024;
 
-/// Returns the queued messages whose key has the checksum of `key`, the newest first.
-fn by_key(state: &Broker, topic: Option<&str>, key: &str) -> Vec<Candidate> {
-    let keyed = match topic.and_then(|name| state.topic(name)) {
-        Some(topic) => Vec::from_iter(
-            state
-                .by_key(&topic.config.name, key)
-                .into_iter()
-                .map(|place| (&topic.config.name, place)),
-        ),
-        None if topic.is_some() => Vec::new(),
-        None => state.by_key_in_all_topics(key),
-    };
-    let queued = keyed
-        .into_iter()
-        .take(KEYED_MAX)
-        .filter_map(|(name, place)| {
-            let Target::Entry { index, .. } = place.target() else {
-                return None;
-            };
-            let mut queues = state.topic(name)?.queues();
-            queues.find_map(|(number, queue)| {
-                Some((name.clone(), number, queue.find(place, index)?, place))
-            })
-        });
-    queued.collect()
+/// Returns the checksums that `key` has in `topic`, or in each topic.
+fn key_checksums(state: &Broker, topic: Option<&str>, key: &str) -> BTreeSet<u32> {
+    match topic {
+        Some(topic) => [key_checksum(topic, key)].into(),
+        None => state
+            .topics()
+            .map(|(topic, _)| key_checksum(topic, key))
+            .collect(),
+    }
 }
 
 /// Returns the newest `count` messages with a tag among the given offsets of each queue.
 fn newest(
-    state: &Broker,
+    reader: Reader<'_>,
     name: &Name,
     ranges: Vec<Range<u64>>,
     tag: Option<u32>,
     count: usize,
-) -> Vec<Candidate> {
-    let queues = state
+) -> Result<Vec<Queued>, SegmentError> {
+    let queues = reader
+        .state
         .topic(name)
         .into_iter()
         .flat_map(|topic| topic.queues());
     let mut all = Vec::new();
     for ((number, queue), range) in queues.zip(ranges) {
-        let offsets = range.start.max(queue.first())..range.end.min(queue.next());
-        let records = offsets
-            .rev()
-            .filter_map(|offset| Some((offset, queue.get(offset)?)));
-        let tagged = records.filter(|(_, record)| tag.is_none_or(|tag| tag == record.tag));
-        all.extend(
-            tagged
-                .take(count)
-                .map(|(offset, record)| (name.clone(), number, offset, record.place)),
-        );
-        if all.len() > 2 * count {
-            all.sort_unstable_by_key(|(.., place)| Reverse(*place));
-            all.truncate(count);
+        let (first, mut end) = (range.start.max(queue.first()), range.end.min(queue.next()));
+        let wanted = all.len() + count;
+        while first < end && all.len() < wanted {
+            let part = queue
+                .run_at(end - 1)
+                .map_or(queue.first_unsealed(), |run| run.start);
+            let from = end.saturating_sub(PAGE_RECORDS).max(part).max(first);
+            let records = reader.records(name, number, from, (end - from) as usize)?;
+            let tagged = records
+                .into_iter()
+                .rev()
+                .filter(|(_, it)| tag.is_none_or(|tag| tag == it.tag));
+            all.extend(tagged.map(|(offset, record)| Queued {
+                topic: name.clone(),
+                queue: number,
+                offset,
+                place: record.place,
+            }));
+            end = from;
         }
+        all.sort_unstable_by_key(|it| Reverse(it.place));
+        all.truncate(count);
     }
-    all.sort_unstable_by_key(|(.., place)| Reverse(*place));
-    all.truncate(count);
-    all
+    Ok(all)
 }
 
 async fn candidates(
@@ -88,12 +81,12 @@ async fn candidates(
     wanted: &MessageQuery,
     period: Period,
     count: usize,
-) -> io::Result<Vec<Candidate>> {
+) -> io::Result<Vec<Queued>> {
     if let Some(key) = wanted.key.clone() {
-        let topic = wanted.topic.clone();
-        return log
-            .scan(move |state| by_key(state, topic.as_deref(), &key))
-            .await;
+        let topic = wanted.topic.as_deref().map(Name::from);
+        let (only, from_ms) = (topic.clone(), period.from_ms.unwrap_or(0));
+        let checksums = move |state: &Broker| key_checksums(state, only.as_deref(), &key);
+        return log.search(topic, checksums, from_ms, KEYED_MAX).await;
     }
     let name = Name::from(wanted.topic.as_deref().unwrap_or_default());
     let queues = log
@@ -112,7 +105,7 @@ async fn candidates(
         }
     }
     let tag = wanted.tag.as_deref().map(checksum);
-    log.scan(move |state| newest(state, &name, ranges, tag, count))
+    log.scan_segments(move |reader| newest(reader, &name, ranges, tag, count))
         .await
 }
 
@@ -124,7 +117,13 @@ async fn search_log(
     count: usize,
 ) -> io::Result<(Vec<Message>, bool)> {
     let (mut found, mut bytes) = (Vec::new(), 0);
-    for (topic, queue, offset, place) in candidates(log, wanted, period, count).await? {
+    for Queued {
+        topic,
+        queue,
+        offset,
+        place,
+    } in candidates(log, wanted, period, count).await?
+    {
         if found.len() == count || bytes > BODIES_BYTES_MAX {
             return Ok((found, true));
         }

@@ -1,23 +1,25 @@
 //! Identity and sessions of RocketMQ 5 gRPC clients.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use diwan_admin::mq::ConsumerClient;
 use diwan_auth::{QueueKey, Right};
-use diwan_rocketmq::proto::{Code, PubSub, Settings, Status};
+use diwan_rocketmq::proto::{Code, Status};
 use http::HeaderMap;
 use jiff::Timestamp;
 
 use super::body::Responder;
-use super::{name_of, status};
+use super::status;
 use crate::api::Messages;
 use crate::api::access::AccessError;
+use crate::api::clients::Subscription;
+use crate::state::Name;
 
 /// A per-connection lease on delivered messages. They stay invisible while their client sends
 /// heartbeats on that connection.
@@ -42,6 +44,8 @@ pub(super) struct Client {
     pub(super) id: String,
     pub(super) lease: Lease,
     pub(super) peer: SocketAddr,
+    /// Time after which the client cancels the call.
+    pub(super) call_timeout: Option<Duration>,
     /// Access key of the authenticated client. `None` if authentication is disabled.
     pub(super) user: Option<Arc<QueueKey>>,
 }
@@ -55,6 +59,7 @@ impl Client {
             id: id.unwrap_or_default().to_owned(),
             lease,
             peer,
+            call_timeout: call_timeout(headers),
             user: None,
         }
     }
@@ -94,13 +99,45 @@ impl Client {
     }
 }
 
-/// A client with an open telemetry stream.
+/// Parses the `grpc-timeout` header, which has a number and a one-letter unit.
+fn call_timeout(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get("grpc-timeout")?.to_str().ok()?;
+    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let unit = match unit {
+        "H" => Duration::from_secs(3_600),
+        "M" => Duration::from_secs(60),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(number.parse().ok()?)
+}
+
+/// Subscriptions by topic.
+pub(in crate::api) type Subscriptions = BTreeMap<String, Arc<Subscription>>;
+
+/// A client with an open telemetry stream. Its topics and groups have the broker's names.
 pub(super) struct Session {
     /// Unique ID of the telemetry stream.
     pub(super) stream: u64,
     pub(super) peer: SocketAddr,
-    pub(super) settings: Settings,
+    pub(super) namespace: String,
+    pub(super) request_timeout_ms: Option<u64>,
+    /// Topics to which a producer publishes.
+    pub(super) topics: Vec<Name>,
+    /// A consumer's subscriptions, by group. There are two groups if only some of its topics have
+    /// the prefix of its namespace.
+    pub(super) groups: BTreeMap<Name, Subscriptions>,
     pub(super) telemetry: Responder,
+}
+
+/// A connected gRPC consumer.
+pub(in crate::api) struct GrpcConsumer {
+    pub(in crate::api) id: String,
+    pub(in crate::api) peer: SocketAddr,
+    pub(in crate::api) subscriptions: Subscriptions,
 }
 
 /// The sessions of gRPC clients, by client ID.
@@ -129,33 +166,25 @@ impl Clients {
     /// Returns whether any connected gRPC client belongs to the consumer group `name`.
     pub(in crate::api) fn has_group(&self, name: &str) -> bool {
         let all = self.lock();
-        all.values().any(|session| match &session.settings.pub_sub {
-            Some(PubSub::Subscription(one)) => *name_of(one.group.as_ref()) == *name,
-            _ => false,
-        })
+        all.values().any(|it| it.groups.contains_key(name))
     }
 
     /// Returns the connected gRPC clients of the consumer group `name`.
-    pub(in crate::api) fn consumers(&self, name: &str) -> Vec<ConsumerClient> {
+    pub(in crate::api) fn consumers(&self, name: &str) -> Vec<GrpcConsumer> {
         let all = self.lock();
-        let members = all
-            .iter()
-            .filter_map(|(id, session)| match &session.settings.pub_sub {
-                Some(PubSub::Subscription(one)) if *name_of(one.group.as_ref()) == *name => {
-                    let subscriptions = one.subscriptions.iter().map(|entry| {
-                        let filter = entry.expression.clone().unwrap_or_default();
-                        (name_of(entry.topic.as_ref()).to_string(), filter.expression)
-                    });
-                    Some(ConsumerClient {
-                        id: id.clone(),
-                        address: session.peer.to_string(),
-                        language: "gRPC".to_owned(),
-                        subscriptions: subscriptions.collect(),
-                    })
-                }
-                _ => None,
-            });
+        let members = all.iter().filter_map(|(id, session)| {
+            Some(GrpcConsumer {
+                id: id.clone(),
+                peer: session.peer,
+                subscriptions: session.groups.get(name)?.clone(),
+            })
+        });
         members.collect()
+    }
+
+    /// Returns the request timeout from a client's settings, in milliseconds.
+    pub(super) fn request_timeout_ms(&self, id: &str) -> Option<u64> {
+        self.lock().get(id)?.request_timeout_ms
     }
 
     /// Returns the number of connected gRPC clients.

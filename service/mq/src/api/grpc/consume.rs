@@ -16,10 +16,11 @@ use tokio::time::Instant;
 
 use super::body::{INVALID_ARGUMENT, Responder};
 use super::clients::Client;
-use super::{RENEWED_MS, convert, name_of, ok, receipt, settings, status};
-use crate::api::filter::Filter;
+use super::namespace::{self, Names};
+use super::{RENEWED_MS, convert, ok, receipt, settings, status};
+use crate::api::filter::{Filter, SQL92, TAG};
 use crate::api::{Messages, take};
-use crate::state::{self, Command, Name, Pop, Receipt};
+use crate::state::{self, Command, Pop, Receipt};
 
 /// Maximum number of messages returned by one receive call.
 const COUNT_MAX: u32 = 256;
@@ -55,18 +56,47 @@ pub(super) async fn receive(
     }
 }
 
+/// Returns the name of a filter's type in the remoting protocol.
+pub(super) fn filter_type(filter: &FilterExpression) -> String {
+    match FilterType::try_from(filter.r#type) {
+        Ok(FilterType::Unspecified | FilterType::Tag) => TAG.to_owned(),
+        Ok(FilterType::Sql) => SQL92.to_owned(),
+        Err(_) => filter.r#type.to_string(),
+    }
+}
+
 /// Parses the filter of a subscription. A missing filter matches all messages.
-pub(super) fn parse_filter(filter: Option<&FilterExpression>) -> Result<Filter, Status> {
+fn parse_filter(messages: &Messages, filter: Option<&FilterExpression>) -> Result<Filter, Status> {
     let Some(filter) = filter else {
         return Ok(Filter::default());
     };
-    let kind = match FilterType::try_from(filter.r#type) {
-        Ok(FilterType::Unspecified | FilterType::Tag) => "TAG".to_owned(),
-        Ok(FilterType::Sql) => "SQL92".to_owned(),
-        Err(_) => filter.r#type.to_string(),
-    };
-    let parsed = Filter::parse(&kind, &filter.expression);
+    let parsed = messages.parse_filter(&filter_type(filter), &filter.expression);
     parsed.map_err(|error| status(Code::IllegalFilterExpression, error))
+}
+
+/// Checks that an invisible duration is at least `min_ms` and at most the maximum. The messages
+/// start like RocketMQ's, because applications match on them.
+fn check_invisible(ms: u64, min_ms: u64) -> Result<(), Status> {
+    let why = match *HIDDEN_MS.end() {
+        _ if ms < min_ms => format!("too small: {ms} ms is below the minimum of {min_ms} ms"),
+        max_ms if ms > max_ms => format!("too large: {ms} ms exceeds the maximum of {max_ms} ms"),
+        _ => return Ok(()),
+    };
+    let why = format!("the invisibleTime is {why}");
+    Err(status(Code::IllegalInvisibleTime, why))
+}
+
+/// Returns the long-polling time for a client that sends none. Such a client sets the deadline of
+/// its call to the polling time plus its request timeout.
+///
+/// Source:
+/// apache/rocketmq:proxy/src/main/java/org/apache/rocketmq/proxy/grpc/v2/consumer/ReceiveMessageActivity.java
+fn implied_poll_ms(messages: &Messages, client: &Client) -> u64 {
+    let request_timeout_ms = messages.grpc_clients().request_timeout_ms(&client.id);
+    match client.call_timeout.zip(request_timeout_ms) {
+        Some((timeout, ms)) => (timeout.as_millis() as u64).saturating_sub(ms / 2),
+        None => settings::POLL_MS,
+    }
 }
 
 async fn pop(
@@ -75,20 +105,15 @@ async fn pop(
     request: ReceiveMessageRequest,
 ) -> Result<Vec<diwan_rocketmq::proto::Message>, Status> {
     let queue = request.message_queue.unwrap_or_default();
-    let topic = name_of(queue.topic.as_ref());
-    let filter = parse_filter(request.filter_expression.as_ref())?;
+    let topic = namespace::topic(messages, queue.topic.as_ref()).await;
+    let filter = parse_filter(messages, request.filter_expression.as_ref())?;
     let hide_ms = match request.invisible_duration {
         _ if request.auto_renew => RENEWED_MS,
         Some(duration) => duration.ms(),
         None => RENEWED_MS,
     };
-    if !HIDDEN_MS.contains(&hide_ms) {
-        let why = format!(
-            "invalid invisible duration {hide_ms} ms: it must be in the range {HIDDEN_MS:?} ms"
-        );
-        return Err(status(Code::IllegalInvisibleTime, why));
-    }
-    let group = name_of(request.group.as_ref());
+    check_invisible(hide_ms, *HIDDEN_MS.start())?;
+    let group = namespace::group(request.group.as_ref(), &topic);
     if let Err(error) = check_group(&group) {
         return Err(status(Code::IllegalConsumerGroup, error));
     }
@@ -112,15 +137,16 @@ async fn pop(
     };
     let poll = request
         .long_polling_timeout
-        .map_or(settings::POLL_MS, |timeout| timeout.ms());
+        .map_or_else(|| implied_poll_ms(messages, client), |timeout| timeout.ms());
     let until = Instant::now() + StdDuration::from_millis(poll.min(take::WAIT_MS_MAX));
     let lapse = || client.lease.lapse();
     let found = messages.take(&pop, &filter, until, lapse).await?;
     if found.is_empty() {
         return Err(status(Code::MessageNotFound, "no new message"));
     }
+    let namespace = namespace::namespace_of(request.group.as_ref());
     let found = found.iter().map(|(one, delivered)| {
-        let mut message = convert::to_proto(messages, delivered);
+        let mut message = convert::to_proto(messages, delivered, namespace);
         if let Some(system) = &mut message.system_properties {
             let before = if one.is_retry {
                 delivered.reconsume_times
@@ -136,33 +162,51 @@ async fn pop(
     Ok(found.collect())
 }
 
-/// Returns the group and topic names of a request about delivered messages, after checking that the
-/// client may consume them.
-fn names(
-    client: &Client,
-    group: Option<&Resource>,
-    topic: Option<&Resource>,
-) -> Result<(Name, Name), Status> {
-    let (group, topic) = (name_of(group), name_of(topic));
-    client.may(Right::Group, &group)?;
-    client.may(Right::Consume, &topic)?;
-    Ok((group, topic))
+/// The group and topic of a request about delivered messages.
+struct Scope {
+    groups: Names,
+    topics: Names,
 }
 
-/// Parses a receipt handle and checks that it belongs to `group`, and to `topic` or the group's
-/// retry topic.
-fn receipt_of(handle: &str, group: &Name, topic: &Name) -> Result<Receipt, Status> {
-    let receipt = receipt::read(handle);
-    let own = receipt.filter(|receipt| {
-        let is_its = receipt.topic == *topic || receipt.topic == state::retry_topic(group);
-        receipt.group == *group && is_its
-    });
-    own.ok_or_else(|| {
-        status(
-            Code::InvalidReceiptHandle,
-            "the receipt handle is invalid or belongs to another consumer group or topic",
-        )
-    })
+impl Scope {
+    /// Checks that the client may consume the topic in the group, under either of their names.
+    fn new(
+        client: &Client,
+        group: Option<&Resource>,
+        topic: Option<&Resource>,
+    ) -> Result<Self, Status> {
+        let (groups, topics) = (Names::of(group), Names::of(topic));
+        for (right, names) in [(Right::Group, &groups), (Right::Consume, &topics)] {
+            if !names.iter().any(|name| client.may(right, name).is_ok()) {
+                client.may(right, &names.plain)?;
+            }
+        }
+        Ok(Self { groups, topics })
+    }
+
+    /// Parses a receipt handle and checks that it belongs to the group, and to the topic or the
+    /// group's retry topic.
+    ///
+    /// The handle determines whether the names have the namespace's prefix, because the prefixed
+    /// topic may have been created after the message was delivered.
+    fn receipt(&self, client: &Client, handle: &str) -> Result<Receipt, Status> {
+        let is_retry = |receipt: &Receipt| receipt.topic == state::retry_topic(&receipt.group);
+        let own = receipt::read(handle).filter(|receipt| {
+            self.groups.contains(&receipt.group)
+                && (self.topics.contains(&receipt.topic) || is_retry(receipt))
+        });
+        let receipt = own.ok_or_else(|| {
+            status(
+                Code::InvalidReceiptHandle,
+                "the receipt handle is invalid or belongs to another consumer group or topic",
+            )
+        })?;
+        client.may(Right::Group, &receipt.group)?;
+        if !is_retry(&receipt) {
+            client.may(Right::Consume, &receipt.topic)?;
+        }
+        Ok(receipt)
+    }
 }
 
 pub(super) async fn ack(
@@ -170,9 +214,8 @@ pub(super) async fn ack(
     client: &Client,
     request: AckMessageRequest,
 ) -> AckMessageResponse {
-    let names = names(client, request.group.as_ref(), request.topic.as_ref());
-    let (group, topic) = match names {
-        Ok(names) => names,
+    let scope = match Scope::new(client, request.group.as_ref(), request.topic.as_ref()) {
+        Ok(scope) => scope,
         Err(refused) => {
             return AckMessageResponse {
                 status: Some(refused),
@@ -183,7 +226,7 @@ pub(super) async fn ack(
     let receipts = request
         .entries
         .iter()
-        .map(|entry| receipt_of(&entry.receipt_handle, &group, &topic));
+        .map(|entry| scope.receipt(client, &entry.receipt_handle));
     let receipts: Vec<Result<Receipt, Status>> = receipts.collect();
     let known: Vec<Receipt> = receipts.iter().flatten().cloned().collect();
     let mut outcomes = match messages.change(Command::Ack(known)).await {
@@ -234,15 +277,9 @@ pub(super) async fn hide(
         .invisible_duration
         .map_or(0, |duration| duration.ms());
     let hidden = async {
-        let (group, topic) = names(client, request.group.as_ref(), request.topic.as_ref())?;
-        let receipt = receipt_of(&request.receipt_handle, &group, &topic)?;
-        if ms > *HIDDEN_MS.end() {
-            let why = format!(
-                "the invisible duration must be at most {} ms",
-                HIDDEN_MS.end()
-            );
-            return Err(status(Code::IllegalInvisibleTime, why));
-        }
+        let scope = Scope::new(client, request.group.as_ref(), request.topic.as_ref())?;
+        let receipt = scope.receipt(client, &request.receipt_handle)?;
+        check_invisible(ms, 0)?;
         let hide = Command::Hide {
             receipt: receipt.clone(),
             ms,
@@ -273,8 +310,8 @@ pub(super) async fn bury(
     request: ForwardMessageToDeadLetterQueueRequest,
 ) -> StatusResponse {
     let buried = async {
-        let (group, topic) = names(client, request.group.as_ref(), request.topic.as_ref())?;
-        let receipt = receipt_of(&request.receipt_handle, &group, &topic)?;
+        let scope = Scope::new(client, request.group.as_ref(), request.topic.as_ref())?;
+        let receipt = scope.receipt(client, &request.receipt_handle)?;
         messages.change(Command::Bury(receipt)).await?;
         Ok::<_, Status>(ok())
     };

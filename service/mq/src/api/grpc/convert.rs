@@ -2,15 +2,16 @@
 
 use bytes::Bytes;
 use diwan_rocketmq::proto::{
-    Code, Digest, DigestType, Encoding, Message, MessageType, Status, SystemProperties, Timestamp,
+    Code, DeadLetterQueue, Digest, DigestType, Encoding, Message, MessageType, Status,
+    SystemProperties, Timestamp,
 };
 use diwan_rocketmq::{Compression, OffsetId, Properties, check_topic, key, sys_flag};
 
 use super::clients::Client;
-use super::{name_of, resource, status};
+use super::{namespace, status};
 use crate::api::message::{BODY_BYTES_MAX, Outgoing, PROPERTIES_BYTES_MAX, unique_id};
 use crate::api::{Delivered, Messages};
-use crate::state::{DeliveryTime, checksum};
+use crate::state::{DeliveryTime, Name, checksum};
 
 /// Property that stores the host name that the producer reports.
 const BORN_HOST: &str = "__BORNHOST";
@@ -104,11 +105,11 @@ fn digest(kind: DigestType, body: &[u8]) -> Option<String> {
 /// Validates a producer's protobuf message and converts it for storage.
 pub(super) fn from_proto(
     message: Message,
+    topic: Name,
     client: &Client,
     now_ms: u64,
 ) -> Result<Outgoing, Status> {
     let refused = |code, why: &dyn ToString| Err(status(code, why.to_string()));
-    let topic = name_of(message.topic.as_ref());
     if let Err(error) = check_topic(&topic) {
         return refused(Code::IllegalTopic, &error);
     }
@@ -266,9 +267,9 @@ fn body(delivered: &Delivered) -> (Bytes, Encoding) {
     }
 }
 
-/// Converts a message to protobuf. The caller adds the fields of this delivery, such as the receipt
-/// handle.
-pub(super) fn to_proto(messages: &Messages, delivered: &Delivered) -> Message {
+/// Converts a message to protobuf for a client in `namespace`. The caller adds the fields of this
+/// delivery, such as the receipt handle.
+pub(super) fn to_proto(messages: &Messages, delivered: &Delivered, namespace: &str) -> Message {
     let properties = &delivered.properties;
     let text = |name| properties.get(name).map(str::to_owned);
     let offset_id = || {
@@ -290,14 +291,16 @@ pub(super) fn to_proto(messages: &Messages, delivered: &Delivered) -> Message {
     let checksum = digest(DigestType::Crc32, &body).unwrap_or_default();
     let keys = properties.get(key::KEYS).unwrap_or_default();
     let user = properties.iter().filter(|(name, _)| !is_reserved(name));
+    let topic = if delivered.topic.starts_with("%RETRY%") {
+        // gRPC clients do not know about retry topics, so report the topic that the message was sent
+        // to.
+        &message.topic
+    } else {
+        &delivered.topic
+    };
+    let origin = text(key::DEAD_TOPIC).zip(text(key::UNIQUE_ID).or(text(key::DEAD_MESSAGE_ID)));
     Message {
-        topic: resource(if delivered.topic.starts_with("%RETRY%") {
-            // gRPC clients do not know about retry topics, so report the topic that the message was
-            // sent to.
-            &message.topic
-        } else {
-            &delivered.topic
-        }),
+        topic: Some(namespace::resource(namespace, topic)),
         user_properties: user
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .collect(),
@@ -317,7 +320,10 @@ pub(super) fn to_proto(messages: &Messages, delivered: &Delivered) -> Message {
             message_type: kind.into(),
             born_timestamp: Some(Timestamp::of_ms(message.born_ms)),
             born_host: text(BORN_HOST).unwrap_or_else(|| message.born_host.to_string()),
-            store_timestamp: Some(Timestamp::of_ms(delivered.stored_ms)),
+            store_timestamp: Some(Timestamp::of_ms(delivered.client_stored_ms())),
+            delivery_timestamp: delivered.due_ms.map(Timestamp::of_ms),
+            dead_letter_queue: origin
+                .map(|(topic, message_id)| DeadLetterQueue { topic, message_id }),
             store_host: messages.store_host().to_string(),
             queue_id: delivered.queue as i32,
             queue_offset: Some(delivered.offset as i64),

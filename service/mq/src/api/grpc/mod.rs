@@ -6,6 +6,7 @@ mod body;
 mod clients;
 mod consume;
 mod convert;
+mod namespace;
 mod produce;
 mod receipt;
 mod serve;
@@ -15,15 +16,16 @@ mod telemetry;
 use std::sync::Arc;
 
 use diwan_rocketmq::proto::{
-    self, Code, HeartbeatRequest, NotifyClientTerminationRequest, Status, StatusResponse,
+    Code, HeartbeatRequest, NotifyClientTerminationRequest, Resource, Status, StatusResponse,
 };
 use prost::Message;
 
 use super::{ChangeError, Messages};
-use crate::state::{Command, Name, Rejection};
+use crate::state::{Command, Rejection};
 use body::Responder;
 use clients::Client;
 pub(super) use clients::Clients;
+use namespace::Names;
 pub(super) use receipt::{read as read_receipt, write as write_receipt};
 pub(super) use telemetry::{recover, send_elsewhere};
 
@@ -59,9 +61,7 @@ impl From<ChangeError> for Status {
                 Rejection::NotWaiting => Code::NotFound,
                 Rejection::TooMany(_) => Code::TooManyRequests,
                 // The RocketMQ proxy uses this code when its broker reports such an error.
-                Rejection::DiskFull | Rejection::InUse | Rejection::StillNeeded => {
-                    Code::InternalServerError
-                }
+                Rejection::DiskFull | Rejection::InUse => Code::InternalServerError,
             },
             // Clients retry on this code.
             ChangeError::Log(_) => Code::MasterPersistenceTimeout,
@@ -69,28 +69,6 @@ impl From<ChangeError> for Status {
         };
         status(code, error)
     }
-}
-
-/// Returns the name of a topic or consumer group, prefixed with its namespace if it has one.
-fn name_of(resource: Option<&proto::Resource>) -> Name {
-    let Some(resource) = resource else {
-        return Name::from("");
-    };
-    if resource.resource_namespace.is_empty() {
-        Name::from(&*resource.name)
-    } else {
-        Name::from(&*format!(
-            "{}%{}",
-            resource.resource_namespace, resource.name
-        ))
-    }
-}
-
-fn resource(name: &str) -> Option<proto::Resource> {
-    Some(proto::Resource {
-        resource_namespace: String::new(),
-        name: name.to_owned(),
-    })
 }
 
 /// Dispatches a gRPC call whose single request message has been received.
@@ -124,7 +102,7 @@ async fn call(
                     messages.grpc_clients().forget(&client.id);
                     // Make the client's unacknowledged messages available to other consumers
                     // immediately.
-                    renew(messages, client, name_of(request.group.as_ref()), 0).await
+                    renew(messages, client, request.group.as_ref(), 0).await
                 },
             )
             .await;
@@ -157,29 +135,34 @@ async fn heartbeat(
     client: &Client,
     request: HeartbeatRequest,
 ) -> StatusResponse {
-    let group = name_of(request.group.as_ref());
-    renew(messages, client, group, RENEWED_MS).await
+    renew(messages, client, request.group.as_ref(), RENEWED_MS).await
 }
 
 /// Keeps the client's auto-renewed messages invisible for `ms` milliseconds from now.
-async fn renew(messages: &Messages, client: &Client, group: Name, ms: u64) -> StatusResponse {
-    let has_some = {
-        let state = messages.state().lock();
-        let known = state.group(&group);
-        let now_ms = state.timeout_ms(messages.now_ms());
-        known.is_some_and(|known| known.is_renewed(client.number(), now_ms))
-    };
-    let renewed = if has_some {
+async fn renew(
+    messages: &Messages,
+    client: &Client,
+    group: Option<&Resource>,
+    ms: u64,
+) -> StatusResponse {
+    let mut status = ok();
+    // A client with a namespace may consume both prefixed and plain topics.
+    for group in Names::of(group).iter() {
+        let has_some = {
+            let state = messages.state().lock();
+            let known = state.group(group);
+            let now_ms = state.timeout_ms(messages.now_ms());
+            known.is_some_and(|known| known.is_renewed(client.number(), now_ms))
+        };
         let renew = Command::Renew {
-            group,
+            group: group.clone(),
             client: client.number(),
             ms,
         };
-        messages.change(renew).await.map(drop)
-    } else {
-        Ok(())
-    };
-    let status = renewed.map_or_else(Status::from, |()| ok());
+        if has_some && let Err(error) = messages.change(renew).await {
+            status = error.into();
+        }
+    }
     StatusResponse {
         status: Some(status),
     }

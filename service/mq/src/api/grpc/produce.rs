@@ -9,7 +9,7 @@ use diwan_rocketmq::proto::{
 };
 
 use super::clients::Client;
-use super::{convert, name_of, ok, status};
+use super::{convert, namespace, ok, status};
 use crate::api::message::Outgoing;
 use crate::api::{ChangeError, Messages, delay, route};
 use crate::state::{Command, DeliveryTime, Position, Rejection};
@@ -57,7 +57,8 @@ pub(super) async fn send(
 
 /// Validates and authorises a message, creates its topic if allowed, and selects its queue.
 async fn check(messages: &Messages, client: &Client, message: Message) -> Result<Outgoing, Status> {
-    let mut message = convert::from_proto(message, client, messages.now_ms())?;
+    let topic = namespace::topic(messages, message.topic.as_ref()).await;
+    let mut message = convert::from_proto(message, topic, client, messages.now_ms())?;
     client.may(Right::Send, &message.topic)?;
     let made = messages.topic_to_write(&message.topic, route::AUTO_QUEUES);
     made.await?;
@@ -132,7 +133,7 @@ pub(super) async fn end(
     client: &Client,
     request: EndTransactionRequest,
 ) -> StatusResponse {
-    let topic = name_of(request.topic.as_ref());
+    let topic = namespace::topic(messages, request.topic.as_ref()).await;
     if let Err(refused) = client.may(Right::Send, &topic) {
         return StatusResponse {
             status: Some(refused),
@@ -165,7 +166,7 @@ pub(super) async fn recall(
     client: &Client,
     request: RecallMessageRequest,
 ) -> RecallMessageResponse {
-    let topic = name_of(request.topic.as_ref());
+    let topic = namespace::topic(messages, request.topic.as_ref()).await;
     if let Err(refused) = client.may(Right::Send, &topic) {
         return RecallMessageResponse {
             status: Some(refused),

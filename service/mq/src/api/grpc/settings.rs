@@ -5,12 +5,12 @@ use std::ops::Range;
 use diwan_rocketmq::proto::{
     Assignment, Backoff, Broker, Code, CustomizedBackoff, Duration, Endpoints, ExponentialBackoff,
     MessageQueue, MessageType, Metric, Permission, PubSub, QueryAssignmentRequest,
-    QueryAssignmentResponse, QueryRouteRequest, QueryRouteResponse, RetryPolicy, Settings, Status,
+    QueryAssignmentResponse, QueryRouteRequest, QueryRouteResponse, Resource, RetryPolicy,
+    Settings, Status,
 };
 
-use super::{name_of, ok, status};
+use super::{namespace, ok, status};
 use crate::api::Messages;
-use crate::api::delay::LEVELS_MS;
 use crate::api::message::BODY_BYTES_MAX;
 use crate::state::{GroupConfig, Name, READABLE, TopicConfig, WRITABLE};
 
@@ -40,7 +40,7 @@ fn accepted(config: &TopicConfig) -> Vec<i32> {
 
 fn queue(
     messages: &Messages,
-    config: &TopicConfig,
+    (topic, config): (Option<&Resource>, &TopicConfig),
     id: i32,
     endpoints: Option<Endpoints>,
 ) -> MessageQueue {
@@ -54,7 +54,7 @@ fn queue(
         (false, false) => Permission::None,
     };
     MessageQueue {
-        topic: super::resource(&config.name),
+        topic: topic.cloned(),
         id,
         permission: permission.into(),
         broker: Some(Broker {
@@ -75,6 +75,7 @@ async fn topic(messages: &Messages, name: &Name) -> Option<TopicConfig> {
     };
     match look() {
         None => {
+            messages.ensure_system_topic(name).await;
             // The topic may have just been created on another node, so catch up with the leader.
             messages.read().await;
             look()
@@ -100,7 +101,7 @@ fn endpoints_of(
 /// Returns a topic's queues across all logs, each with the broker name and endpoints of its log.
 async fn queues(
     messages: &Messages,
-    name: &Name,
+    (resource, name): (Option<&Resource>, &Name),
     endpoints: Option<Endpoints>,
     ids: impl Fn(&Messages, &TopicConfig) -> Range<i32>,
 ) -> Result<Vec<MessageQueue>, Status> {
@@ -108,7 +109,8 @@ async fn queues(
     for log in messages.all() {
         if let Some(config) = topic(&log, name).await {
             let endpoints = endpoints_of(messages, &log, endpoints.clone());
-            let all = ids(&log, &config).map(|id| queue(&log, &config, id, endpoints.clone()));
+            let all = ids(&log, &config)
+                .map(|id| queue(&log, (resource, &config), id, endpoints.clone()));
             queues.extend(all);
         }
     }
@@ -123,10 +125,10 @@ async fn queues(
 }
 
 pub(super) async fn route(messages: &Messages, request: QueryRouteRequest) -> QueryRouteResponse {
-    let name = name_of(request.topic.as_ref());
-    let all =
-        |_: &Messages, config: &TopicConfig| 0..config.read_queues.max(config.write_queues) as i32;
-    match queues(messages, &name, request.endpoints, all).await {
+    let topic = request.topic.as_ref();
+    let name = namespace::topic(messages, topic).await;
+    let all = |_: &Messages, config: &TopicConfig| 0..config.queues() as i32;
+    match queues(messages, (topic, &name), request.endpoints, all).await {
         Ok(message_queues) => QueryRouteResponse {
             status: Some(ok()),
             message_queues,
@@ -144,10 +146,9 @@ pub(super) async fn assignment(
     messages: &Messages,
     request: QueryAssignmentRequest,
 ) -> QueryAssignmentResponse {
-    let (name, group) = (
-        name_of(request.topic.as_ref()),
-        name_of(request.group.as_ref()),
-    );
+    let topic = request.topic.as_ref();
+    let name = namespace::topic(messages, topic).await;
+    let group = namespace::group(request.group.as_ref(), &name);
     let own = |log: &Messages, config: &TopicConfig| {
         let state = log.state().lock();
         let group = state.group(&group);
@@ -157,7 +158,7 @@ pub(super) async fn assignment(
             -1..0
         }
     };
-    match queues(messages, &name, request.endpoints, own).await {
+    match queues(messages, (topic, &name), request.endpoints, own).await {
         Ok(queues) => {
             let assignments = queues.into_iter().map(|mut queue| {
                 queue.permission = Permission::ReadWrite.into();
@@ -179,22 +180,18 @@ pub(super) async fn assignment(
 
 /// Returns a consumer group's retry policy: the maximum number of attempts and the backoff before
 /// each retry.
-fn backoff(group: &GroupConfig) -> RetryPolicy {
-    let usual = || LEVELS_MS[2..].to_vec();
-    let delays = if group.retry_ms.is_empty() {
-        usual()
-    } else {
-        group.retry_ms.clone()
-    };
-    let next = delays.into_iter().map(Duration::of_ms).collect();
+fn backoff(messages: &Messages, group: &GroupConfig) -> RetryPolicy {
+    let delays = messages.settings().delay_levels.backoffs_ms(group);
+    let next = delays.iter().copied().map(Duration::of_ms).collect();
     RetryPolicy {
         max_attempts: group.retries_max.saturating_add(1) as i32,
         strategy: Some(Backoff::CustomizedBackoff(CustomizedBackoff { next })),
     }
 }
 
-/// Completes the settings that a client has sent with the values that the server determines.
-pub(super) fn settle(messages: &Messages, mut settings: Settings) -> Settings {
+/// Completes the settings that a client has sent with the values that the server determines. A
+/// consumer receives the settings of `group`.
+pub(super) fn settle(messages: &Messages, mut settings: Settings, group: &str) -> Settings {
     settings.backoff_policy = Some(RetryPolicy {
         max_attempts: 3,
         strategy: Some(Backoff::ExponentialBackoff(ExponentialBackoff {
@@ -213,16 +210,15 @@ pub(super) fn settle(messages: &Messages, mut settings: Settings) -> Settings {
             publishing.validate_message_type = true;
         }
         Some(PubSub::Subscription(subscription)) => {
-            let name = name_of(subscription.group.as_ref());
             let config = {
                 let state = messages.state().lock();
-                state.group(&name).map(|group| group.config.clone())
+                state.group(group).map(|group| group.config.clone())
             };
-            let config = config.unwrap_or_else(|| GroupConfig::new(&name));
+            let config = config.unwrap_or_else(|| GroupConfig::new(group));
             subscription.fifo = Some(config.is_ordered);
             subscription.receive_batch_size = Some(BATCH);
             subscription.long_polling_timeout = Some(Duration::of_ms(POLL_MS));
-            settings.backoff_policy = Some(backoff(&config));
+            settings.backoff_policy = Some(backoff(messages, &config));
         }
         None => {}
     }

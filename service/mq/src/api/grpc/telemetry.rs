@@ -1,21 +1,25 @@
 //! The telemetry stream that each gRPC client keeps open. It carries the client's settings and the
 //! server's commands.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use diwan_auth::Right;
 use diwan_rocketmq::proto::{
-    Code, PubSub, ReconnectEndpointsCommand, RecoverOrphanedTransactionCommand, Settings,
+    Code, PubSub, ReconnectEndpointsCommand, RecoverOrphanedTransactionCommand, Settings, Status,
     Telemetry, TelemetryCommand,
 };
-use diwan_rocketmq::{check_group, sys_flag};
+use diwan_rocketmq::{check_group, proto, sys_flag};
 use prost::Message as _;
 
 use super::body::{INVALID_ARGUMENT, Requests, Responder};
-use super::clients::{Client, Session};
-use super::{consume, convert, name_of, ok, settings, status};
+use super::clients::{Client, Session, Subscriptions};
+use super::namespace::{self, Names};
+use super::{consume, convert, ok, settings, status};
+use crate::api::clients::Subscription;
 use crate::api::{Delivered, Messages};
-use crate::state::Command;
+use crate::state::{Command, Name};
 
 static NEXT_STREAM: AtomicU64 = AtomicU64::new(1);
 
@@ -55,6 +59,49 @@ pub(super) async fn attend(
     messages.grpc_clients().ended(&client.id, stream);
 }
 
+/// Resolves the names in a consumer's settings, and parses its filters.
+fn groups(messages: &Messages, settings: &proto::Subscription) -> BTreeMap<Name, Subscriptions> {
+    let mut groups = BTreeMap::<Name, Subscriptions>::new();
+    for entry in &settings.subscriptions {
+        let topic = namespace::local_topic(messages, entry.topic.as_ref());
+        let filter = entry.expression.clone().unwrap_or_default();
+        let kind = consume::filter_type(&filter);
+        let subscription = Subscription {
+            filter: messages.parse_filter(&kind, &filter.expression),
+            kind,
+            expression: filter.expression,
+            version: None,
+        };
+        let group = groups.entry(namespace::group(settings.group.as_ref(), &topic));
+        group
+            .or_default()
+            .insert(topic.to_string(), Arc::new(subscription));
+    }
+    if groups.is_empty() {
+        let exists = |name: &Name| messages.state().lock().group(name).is_some();
+        let group = Names::of(settings.group.as_ref()).resolve(exists);
+        groups.insert(group, Subscriptions::new());
+    }
+    groups
+}
+
+/// Validates a consumer's groups and filters, and creates the groups that do not exist.
+async fn join(messages: &Messages, groups: &BTreeMap<Name, Subscriptions>) -> Result<(), Status> {
+    for (group, subscriptions) in groups {
+        check_group(group).map_err(|error| status(Code::IllegalConsumerGroup, error))?;
+        if let Some(error) = subscriptions
+            .values()
+            .find_map(|it| it.filter.as_ref().err())
+        {
+            return Err(status(Code::IllegalFilterExpression, error));
+        }
+        if messages.state().lock().group(group).is_none() {
+            messages.change(Command::NewGroup(group.clone())).await?;
+        }
+    }
+    Ok(())
+}
+
 async fn settle(
     messages: &Messages,
     client: &Client,
@@ -62,44 +109,46 @@ async fn settle(
     settings: Settings,
     answer: &Responder,
 ) {
-    let mut outcome = ok();
-    if let Some(PubSub::Subscription(subscription)) = &settings.pub_sub {
-        let group = name_of(subscription.group.as_ref());
-        // These settings create the group and make the client a member.
-        if let Err(denied) = client.may(Right::Group, &group) {
-            answer.send(&TelemetryCommand {
-                status: Some(denied),
-                command: None,
-            });
-            return;
-        }
-        let mut filters = subscription
-            .subscriptions
-            .iter()
-            .map(|it| it.expression.as_ref());
-        if let Err(error) = check_group(&group) {
-            outcome = status(Code::IllegalConsumerGroup, error);
-        } else if let Some(error) = filters.find_map(|it| consume::parse_filter(it).err()) {
-            outcome = error;
-        } else if messages.state().lock().group(&group).is_none()
-            && let Err(error) = messages.change(Command::NewGroup(group)).await
-        {
-            outcome = error.into();
-        }
-    }
-    let settings = settings::settle(messages, settings);
-    let session = Session {
+    let mut session = Session {
         stream,
         peer: client.peer,
-        settings: settings.clone(),
+        namespace: String::new(),
+        request_timeout_ms: settings.request_timeout.map(|timeout| timeout.ms()),
+        topics: Vec::new(),
+        groups: BTreeMap::new(),
         telemetry: answer.clone(),
     };
+    match &settings.pub_sub {
+        Some(PubSub::Subscription(subscription)) => {
+            session.groups = groups(messages, subscription);
+        }
+        Some(PubSub::Publishing(publishing)) => {
+            session.namespace = namespace::namespace_of(publishing.topics.first()).to_owned();
+            for topic in &publishing.topics {
+                let topic = namespace::local_topic(messages, Some(topic));
+                session.topics.push(topic);
+            }
+        }
+        None => {}
+    }
+    // These settings create the groups and make the client a member.
+    let mut names = session.groups.keys();
+    if let Err(denied) = names.try_for_each(|group| client.may(Right::Group, group)) {
+        answer.send(&TelemetryCommand {
+            status: Some(denied),
+            command: None,
+        });
+        return;
+    }
+    let outcome = join(messages, &session.groups).await.err();
+    let group = session.groups.keys().next().map_or("", |name| name);
+    let settings = settings::settle(messages, settings, group);
     messages
         .grpc_clients()
         .lock()
         .insert(client.id.clone(), session);
     answer.send(&TelemetryCommand {
-        status: Some(outcome),
+        status: Some(outcome.unwrap_or_else(ok)),
         command: Some(Telemetry::Settings(settings)),
     });
 }
@@ -121,13 +170,7 @@ pub(in crate::api) fn send_elsewhere(messages: &Messages) {
 /// producer is reachable.
 pub(in crate::api) fn recover(messages: &Messages, half: &Delivered, checks: u32) -> bool {
     let clients = messages.grpc_clients().lock();
-    let publishes = |session: &&Session| match &session.settings.pub_sub {
-        Some(PubSub::Publishing(publishing)) => {
-            let mut topics = publishing.topics.iter();
-            topics.any(|topic| name_of(Some(topic)) == half.topic)
-        }
-        _ => false,
-    };
+    let publishes = |session: &&Session| session.topics.contains(&half.topic);
     let mut producers: Vec<&Session> = clients.values().filter(publishes).collect();
     producers.sort_by_key(|session| session.stream);
     let nth = checks as usize % producers.len().max(1);
@@ -141,7 +184,7 @@ pub(in crate::api) fn recover(messages: &Messages, half: &Delivered, checks: u32
         command: Some(Telemetry::RecoverOrphanedTransactionCommand(
             RecoverOrphanedTransactionCommand {
                 transaction_id: half.place.0.to_string(),
-                message: Some(convert::to_proto(messages, &half)),
+                message: Some(convert::to_proto(messages, &half, &producer.namespace)),
             },
         )),
     })

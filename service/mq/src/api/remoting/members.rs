@@ -1,6 +1,7 @@
 //! Group membership of remoting clients, and queue locks for ordered consumption.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use diwan_rocketmq::codes::{request as code, response};
@@ -12,7 +13,7 @@ use super::request::{Outcome, Reply, Request, invalid, text_of};
 use super::session::Peer;
 use crate::api::Messages;
 use crate::api::clients::{Consumer, Member, Subscription};
-use crate::api::filter::Filter;
+use crate::api::filter::TAG;
 use crate::state::{Command, CommandResult, Name};
 
 /// Duration of a queue lock, in milliseconds. Clients renew their locks every 20 s.
@@ -29,7 +30,7 @@ pub(super) async fn heartbeat(peer: &Peer, request: &Request) -> Outcome {
     if client.is_empty() {
         return Err(invalid("the heartbeat has no clientID"));
     }
-    let mut unsupported = None;
+    let mut rejected = None;
     let sets = [("producerDataSet", false), ("consumerDataSet", true)];
     for (set, is_consumer) in sets {
         let groups = body[set].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -46,14 +47,16 @@ pub(super) async fn heartbeat(peer: &Peer, request: &Request) -> Outcome {
                 link: peer.link.clone(),
                 language: request.command.language.name(),
                 version: request.command.version,
-                consumer: is_consumer.then(|| consumer(group)),
+                heartbeat_ms: peer.messages.now_ms(),
+                consumer: is_consumer.then(|| consumer(&peer.messages, group)),
             };
             let subscriptions = member
                 .consumer
                 .iter()
                 .flat_map(|it| it.subscriptions.values());
-            unsupported =
-                subscriptions.fold(unsupported, |first, it| first.or(it.filter.clone().err()));
+            rejected = subscriptions.fold(rejected, |first, it| {
+                first.or_else(|| it.filter.as_ref().err().cloned())
+            });
             if is_consumer && peer.messages.state().lock().group(&name).is_none() {
                 peer.messages
                     .change(Command::NewGroup(name.clone()))
@@ -65,23 +68,28 @@ pub(super) async fn heartbeat(peer: &Peer, request: &Request) -> Outcome {
         }
     }
     // The client is registered regardless, so that its other groups and subscriptions work.
-    unsupported.map_or(Ok(Reply::ok()), |error| Err(error.into()))
+    rejected.map_or(Ok(Reply::ok()), |error| Err(error.into()))
 }
 
-fn subscription(data: &Value) -> Subscription {
+fn subscription(messages: &Messages, data: &Value) -> Subscription {
     let (kind, expression) = (text_of(data, "expressionType"), text_of(data, "subString"));
     Subscription {
-        kind: if kind.is_empty() { "TAG" } else { kind }.to_owned(),
+        kind: if kind.is_empty() { TAG } else { kind }.to_owned(),
         expression: expression.to_owned(),
-        filter: Filter::parse(kind, expression),
+        filter: messages.parse_filter(kind, expression),
+        version: data["subVersion"].as_i64(),
     }
 }
 
-fn consumer(group: &Value) -> Consumer {
+fn consumer(messages: &Messages, group: &Value) -> Consumer {
     let subscriptions = group["subscriptionDataSet"].as_array();
     let subscriptions = subscriptions.into_iter().flatten();
-    let subscriptions =
-        subscriptions.map(|one| (text_of(one, "topic").to_owned(), subscription(one)));
+    let subscriptions = subscriptions.map(|one| {
+        (
+            text_of(one, "topic").to_owned(),
+            Arc::new(subscription(messages, one)),
+        )
+    });
     Consumer {
         subscriptions: subscriptions.collect::<BTreeMap<_, _>>(),
         kind: text_of(group, "consumeType").to_owned(),
@@ -133,10 +141,10 @@ pub(super) fn list(messages: &Messages, request: &Request) -> Outcome {
     Ok(Reply::ok().body(json!({"consumerIdList": ids}).to_string()))
 }
 
-/// Validates a subscription when its consumer starts. Filters other than tag filters are rejected.
-pub(super) fn check(request: &Request) -> Outcome {
+/// Validates a subscription when its consumer starts.
+pub(super) fn check(messages: &Messages, request: &Request) -> Outcome {
     let body = request.json()?;
-    subscription(&body["subscriptionData"]).filter?;
+    subscription(messages, &body["subscriptionData"]).filter?;
     Ok(Reply::ok())
 }
 
@@ -167,47 +175,4 @@ pub(super) async fn lock(messages: &Messages, request: &Request, ms: u64) -> Out
         .map(|(topic, queue)| json!({"topic": topic, "brokerName": broker, "queueId": queue}));
     let locked: Vec<Value> = locked.collect();
     Ok(Reply::ok().body(json!({"lockOKMQSet": locked}).to_string()))
-}
-
-fn connections(members: &BTreeMap<String, Member>) -> Vec<Value> {
-    let members = members.iter().map(|(client, member)| {
-        json!({
-            "clientId": client, "clientAddr": member.link.peer.to_string(), "language": member.language, "version": member.version,
-        })
-    });
-    members.collect()
-}
-
-pub(super) fn consumers(messages: &Messages, request: &Request) -> Outcome {
-    let group = request.text("consumerGroup")?;
-    let members = messages.clients().consumers(group);
-    let Some(consumer) = members
-        .values()
-        .next()
-        .and_then(|member| member.consumer.as_ref())
-    else {
-        let why = format!("the consumer group[{group}] not online");
-        return Err(Reply::new(response::CONSUMER_NOT_ONLINE, why));
-    };
-    let subscriptions = consumer.subscriptions.iter().map(|(topic, it)| {
-        let one = json!({"topic": topic, "subString": it.expression, "expressionType": it.kind});
-        (topic.clone(), one)
-    });
-    let body = json!({
-        "connectionSet": connections(&members),
-        "subscriptionTable": subscriptions.collect::<serde_json::Map<_, _>>(),
-        "consumeType": consumer.kind, "messageModel": consumer.model, "consumeFromWhere": consumer.from_where,
-    });
-    Ok(Reply::ok().body(body.to_string()))
-}
-
-pub(super) fn producers(messages: &Messages, request: &Request) -> Outcome {
-    let group = request.text("producerGroup")?;
-    let members = messages.clients().producers(group);
-    if members.is_empty() {
-        let why = format!("the producer group[{group}] not exist");
-        return Err(Reply::new(response::SYSTEM_ERROR, why));
-    }
-    let body = json!({"connectionSet": connections(&members)});
-    Ok(Reply::ok().body(body.to_string()))
 }

@@ -7,6 +7,7 @@ mod claim;
 mod consumer_requests;
 mod deduplication;
 mod members;
+mod name_server;
 mod offsets;
 mod pop;
 mod pull;
@@ -15,17 +16,18 @@ mod request;
 mod rights;
 mod send;
 mod session;
+mod subscription;
 mod transaction;
 
 use std::rc::Rc;
 use std::sync::Arc;
 
 use diwan_net::{Connection, Protocol, ProtocolWorker, Recognition, Session};
-use diwan_rocketmq::codes::{request as code, response};
+use diwan_rocketmq::codes::request as code;
 
 use super::Messages;
 use super::gather::Gatherer;
-use request::{Outcome, Reply, Request};
+use request::{Outcome, Request};
 use session::Peer;
 
 /// Returns the remoting protocol handler for a listener.
@@ -90,6 +92,12 @@ async fn carry_out(peer: &Peer, request: &Request) -> Outcome {
 
 async fn carry_out_rare(peer: &Peer, request: &Request) -> Outcome {
     let messages = &peer.messages;
+    if request.command.code == code::GET_ROUTEINFO_BY_TOPIC {
+        messages.ensure_system_topic(request.text("topic")?).await;
+    }
+    if let Some(outcome) = name_server::execute(peer, request).await {
+        return outcome;
+    }
     match request.command.code {
         code::SEND_BATCH_MESSAGE => send::batch(peer, request).await,
         code::SEND_REPLY_MESSAGE | code::SEND_REPLY_MESSAGE_V2 => send::reply(peer, request),
@@ -103,9 +111,7 @@ async fn carry_out_rare(peer: &Peer, request: &Request) -> Outcome {
         code::GET_CONSUMER_LIST_BY_GROUP => members::list(messages, request),
         code::LOCK_BATCH_MQ => members::lock(messages, request, members::LOCK_MS).await,
         code::UNLOCK_BATCH_MQ => members::lock(messages, request, 0).await,
-        code::CHECK_CLIENT_CONFIG => members::check(request),
-        code::GET_CONSUMER_CONNECTION_LIST => members::consumers(messages, request),
-        code::GET_PRODUCER_CONNECTION_LIST => members::producers(messages, request),
+        code::CHECK_CLIENT_CONFIG => members::check(messages, request),
         code::QUERY_CONSUMER_OFFSET => offsets::query(messages, request),
         code::UPDATE_CONSUMER_OFFSET => offsets::update(messages, request).await,
         code::GET_MAX_OFFSET => offsets::bounds(messages, request, |queue| queue.next()),
@@ -124,30 +130,6 @@ async fn carry_out_rare(peer: &Peer, request: &Request) -> Outcome {
         }
         code::VIEW_MESSAGE_BY_ID => query::by_place(messages, request).await,
         code::QUERY_MESSAGE => query::by_key(messages, request).await,
-        code::GET_ROUTEINFO_BY_TOPIC => admin::route(messages, request).await,
-        code::GET_BROKER_CLUSTER_INFO => admin::cluster(messages),
-        code::GET_BROKER_RUNTIME_INFO => admin::runtime(messages),
-        code::UPDATE_AND_CREATE_TOPIC => admin::set_topic(messages, request).await,
-        code::DELETE_TOPIC_IN_BROKER | code::DELETE_TOPIC_IN_NAMESRV => {
-            admin::delete_topic(messages, request).await
-        }
-        code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => admin::set_group(messages, request).await,
-        code::DELETE_SUBSCRIPTIONGROUP => admin::delete_group(messages, request).await,
-        code::GET_ALL_SUBSCRIPTIONGROUP_CONFIG => admin::groups(messages),
-        code::GET_SUBSCRIPTIONGROUP_CONFIG => admin::group(messages, request),
-        code::GET_ALL_TOPIC_CONFIG => admin::topic_configs(messages),
-        code::GET_TOPIC_CONFIG => admin::topic_config(messages, request),
-        code::GET_TOPIC_STATS_INFO => admin::topic_stats(messages, request).await,
-        code::GET_CONSUME_STATS => admin::consume_stats(messages, request).await,
-        code::GET_ALL_TOPIC_LIST_FROM_NAMESERVER | code::GET_TOPICS_BY_CLUSTER => {
-            admin::topics(messages)
-        }
-        code::GET_SYSTEM_TOPIC_LIST_FROM_NS => admin::system_topics(),
-        code::QUERY_TOPIC_CONSUME_BY_WHO => admin::who_consumes(messages, request),
-        code::QUERY_TOPICS_BY_CONSUMER => admin::consumed_topics(messages, request),
-        other => {
-            let why = format!(" request type {other} not supported");
-            Err(Reply::new(response::REQUEST_CODE_NOT_SUPPORTED, why))
-        }
+        _ => admin::execute(messages, request).await,
     }
 }

@@ -82,11 +82,9 @@ pub(super) fn bounds(
 }
 
 pub(super) async fn earliest(messages: &Messages, request: &Request) -> Outcome {
-    let first = queue(messages, request, |queue| queue.get(queue.first()))?;
-    let ms = match first {
-        Some(record) => messages.stored_ms(record.place).await?,
-        None => None,
-    };
+    let first = queue(messages, request, Queue::first)?;
+    let (topic, number) = (request.text("topic")?, request.number("queueId")?);
+    let ms = messages.time_at(topic, number, first).await?;
     let ms = ms.map_or(-1, |ms| ms as i64);
     Ok(Reply::ok().field("timestamp", ms))
 }

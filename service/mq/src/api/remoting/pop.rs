@@ -12,7 +12,6 @@ use tokio::time::Instant;
 
 use super::request::{Outcome, Reply, Request, invalid};
 use super::session::Peer;
-use crate::api::filter::Filter;
 use crate::api::{Messages, take};
 use crate::state::{Command, CommandResult, Pop, Receipt, checksum, retry_topic};
 
@@ -27,7 +26,7 @@ pub(super) async fn pop(peer: &Peer, request: &Request) -> Outcome {
     let messages = &peer.messages;
     let expression = request.command.fields.get("exp").unwrap_or_default();
     let kind = request.command.fields.get("expType").unwrap_or_default();
-    let filter = Filter::parse(kind, expression)?;
+    let filter = messages.parse_filter(kind, expression)?;
     let hide_ms: u64 = request.number("invisibleTime")?;
     if hide_ms == 0 || hide_ms > HIDDEN_MS_MAX {
         let why =

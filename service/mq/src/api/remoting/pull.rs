@@ -5,12 +5,12 @@ use std::time::Duration;
 use diwan_rocketmq::codes::response;
 use tokio::time::{Instant, timeout_at};
 
-use super::claim;
 use super::request::{Outcome, Reply, Request};
 use super::session::Peer;
+use super::{claim, subscription};
 use crate::api::filter::Filter;
 use crate::api::{ChangeError, Messages};
-use crate::state::{Command, Name, Position, READABLE};
+use crate::state::{Command, Name, Position, READABLE, Record};
 
 /// Bits of the field `sysFlag`.
 /// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/sysflag/PullSysFlag.java
@@ -24,6 +24,16 @@ const BYTES_MAX: usize = 256 << 10;
 const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of index records examined in one scan of a queue.
 const SCAN_MAX: usize = 100_000;
+/// Maximum number of index records read from a segment in one scan.
+const SEALED_SCAN_MAX: usize = 256;
+/// Maximum number of messages for which one scan of a queue evaluates an SQL92 filter.
+const SQL_CANDIDATES_MAX: usize = 1_024;
+/// Time that one pull may spend on messages that its SQL92 filter rejects. The consumer then gets
+/// the offset at which to continue.
+const SQL_TIME_MAX: Duration = Duration::from_millis(200);
+/// Time after which a pull stops skipping messages with other tags, because its client would time
+/// out during a scan of many segments.
+const SKIP_TIME_MAX: Duration = Duration::from_secs(2);
 
 struct Pull {
     group: Name,
@@ -35,7 +45,9 @@ struct Pull {
 
 /// Result of scanning a queue for a pull.
 enum Look {
-    /// Matching messages, and the next offset to pull.
+    /// The records at the requested offset are in a sealed segment.
+    Sealed,
+    /// Messages that may match, and the next offset to pull.
     Found(Vec<(u64, Position)>, u64),
     /// No message matches up to the end of the queue. Holds the end offset.
     Nothing(u64),
@@ -57,7 +69,7 @@ pub(super) async fn pull(peer: &Peer, request: &Request) -> Outcome {
     let queue: i64 = request.number("queueId")?;
     let sys_flag: i32 = request.number_or("sysFlag", 0)?;
     let count: u32 = request.number_or("maxMsgNums", COUNT_MAX)?;
-    let filter = filter(peer, request, &group, &topic)?;
+    let filter = subscription::filter(peer, request, &group, &topic).await?;
     let pull = Pull {
         queue: check(messages, &topic, queue).await?,
         count: count.clamp(1, COUNT_MAX) as usize,
@@ -73,7 +85,8 @@ pub(super) async fn pull(peer: &Peer, request: &Request) -> Outcome {
         0 => Duration::ZERO,
         _ => Duration::from_millis(wait).min(WAIT_MAX),
     };
-    let until = Instant::now() + wait;
+    let started = Instant::now();
+    let until = started + wait;
     match claim::claim(peer, &pull.group, &pull.topic, pull.queue, until).await {
         Some(from) => offset = offset.max(from),
         None => {
@@ -88,14 +101,39 @@ pub(super) async fn pull(peer: &Peer, request: &Request) -> Outcome {
         let offset: i64 = request.number_or("commitOffset", -1)?;
         commit(messages, &pull, offset);
     }
-    let mut is_current = false;
+    let (mut is_current, mut sql_time_left) = (false, SQL_TIME_MAX);
     loop {
         let arrivals = messages.waiters().of(&pull.topic, Some(pull.queue));
         let arrived = arrivals.notified();
-        match look(messages, &pull, offset) {
-            Look::Found(found, next) => return read(peer, &pull, found, next).await,
+        let mut found = look(messages, &pull, offset);
+        if matches!(found, Look::Sealed) {
+            found = look_sealed(messages, &pull, offset).await?;
+        }
+        match found {
+            // The messages expired during the lookup, so check the offset again.
+            Look::Sealed => tokio::task::yield_now().await,
+            Look::Found(found, next) => {
+                let deadline = Instant::now() + sql_time_left;
+                let (body, next) = read(messages, &pull, found, next, deadline).await?;
+                if !body.is_empty() || !pull.filter.is_sql() {
+                    let reply = Reply::new(response::SUCCESS, "FOUND").body(body);
+                    return Ok(bounds(messages, &pull, next, reply));
+                }
+                sql_time_left = deadline.saturating_duration_since(Instant::now());
+                if sql_time_left.is_zero() {
+                    let why = "no message has matched the filter yet";
+                    let reply = Reply::new(response::PULL_RETRY_IMMEDIATELY, why);
+                    return Ok(bounds(messages, &pull, next, reply));
+                }
+                offset = next;
+            }
             Look::Skipped(next) => {
                 offset = next;
+                if started.elapsed() >= SKIP_TIME_MAX {
+                    let why = "no message has matched the filter yet";
+                    let reply = Reply::new(response::PULL_RETRY_IMMEDIATELY, why);
+                    return Ok(bounds(messages, &pull, next, reply));
+                }
                 // Yield, so that a long scan does not block other requests on this thread.
                 tokio::task::yield_now().await;
             }
@@ -125,26 +163,13 @@ pub(super) async fn pull(peer: &Peer, request: &Request) -> Outcome {
             Look::Nothing(next) => {
                 offset = next;
                 if timeout_at(until, arrived).await.is_err() {
+                    messages.count_empty_read();
                     let reply = Reply::new(response::PULL_NOT_FOUND, "no new messages");
                     return Err(bounds(messages, &pull, next, reply));
                 }
             }
         }
     }
-}
-
-/// Returns the filter in the request, or else the one from the consumer's last heartbeat.
-fn filter(peer: &Peer, request: &Request, group: &str, topic: &str) -> Result<Filter, Reply> {
-    let field = |name| request.command.fields.get(name).unwrap_or_default();
-    let (kind, expression) = (field("expressionType"), field("subscription"));
-    let requested = Filter::parse(kind, expression)?;
-    if !kind.is_empty() && !expression.is_empty() {
-        return Ok(requested);
-    }
-    // The heartbeat also determines the type of an expression that is sent without one.
-    let registered = peer.messages.clients().filter(group, peer.link.id, topic);
-    let registered = registered.transpose()?.filter(|_| expression.is_empty());
-    Ok(registered.unwrap_or(requested))
 }
 
 /// Checks that the topic exists, is readable and has the queue. Returns the queue number.
@@ -219,9 +244,35 @@ fn look(messages: &Messages, pull: &Pull, offset: u64) -> Look {
     if offset > queue.next() {
         return Look::Outside(state.resume_offset(&pull.group, &pull.topic, pull.queue));
     }
+    if offset < queue.first_unsealed() {
+        return Look::Sealed;
+    }
+    match candidates(pull, offset, queue.unsealed_from(offset).take(SCAN_MAX)) {
+        Look::Skipped(next) if next == queue.next() => Look::Nothing(next),
+        found => found,
+    }
+}
+
+async fn look_sealed(messages: &Messages, pull: &Pull, offset: u64) -> std::io::Result<Look> {
+    let records = messages
+        .records(&pull.topic, pull.queue, offset, SEALED_SCAN_MAX)
+        .await?;
+    if records.first().is_none_or(|(first, _)| *first != offset) {
+        return Ok(Look::Sealed);
+    }
+    Ok(candidates(pull, offset, records.into_iter()))
+}
+
+/// Selects the first records from `offset` on that may match the pull's filter.
+fn candidates(pull: &Pull, offset: u64, records: impl Iterator<Item = (u64, Record)>) -> Look {
+    let count = if pull.filter.is_sql() {
+        SQL_CANDIDATES_MAX
+    } else {
+        pull.count
+    };
     let (mut found, mut next) = (Vec::new(), offset);
-    for (offset, record) in queue.iter(offset).take(SCAN_MAX) {
-        if found.len() == pull.count {
+    for (offset, record) in records {
+        if found.len() == count {
             break;
         }
         if pull.filter.may_match(record.tag) {
@@ -229,30 +280,39 @@ fn look(messages: &Messages, pull: &Pull, offset: u64) -> Look {
         }
         next = offset + 1;
     }
-    if !found.is_empty() {
-        Look::Found(found, next)
-    } else if next < queue.next() {
+    if found.is_empty() {
         Look::Skipped(next)
     } else {
-        Look::Nothing(next)
+        Look::Found(found, next)
     }
 }
 
-async fn read(peer: &Peer, pull: &Pull, found: Vec<(u64, Position)>, mut next: u64) -> Outcome {
-    let messages = &peer.messages;
-    let host = messages.store_host();
-    let mut body = Vec::new();
-    for (offset, place) in found {
-        if body.len() >= BYTES_MAX {
+/// Reads and encodes the candidates that match. Returns them with the next offset to pull. An SQL92
+/// filter is evaluated for at least one message, and for no further one after `sql_deadline`.
+async fn read(
+    messages: &Messages,
+    pull: &Pull,
+    candidates: Vec<(u64, Position)>,
+    mut next: u64,
+    sql_deadline: Instant,
+) -> Result<(Vec<u8>, u64), Reply> {
+    let (host, started) = (messages.store_host(), Instant::now());
+    let (mut body, mut count, mut body_bytes) = (Vec::new(), 0, 0);
+    for (nth, (offset, place)) in candidates.into_iter().enumerate() {
+        let is_late = pull.filter.is_sql() && nth > 0 && Instant::now() >= sql_deadline;
+        if body.len() >= BYTES_MAX || count == pull.count || is_late {
             next = offset;
             break;
         }
         let message = messages.message(&pull.topic, pull.queue, offset, place);
         match message.await? {
-            Some(message) => {
-                messages.count_out(&message);
+            Some(message) if messages.matches_sql(&pull.filter, &pull.group, &message) => {
+                count += 1;
+                body_bytes += message.message.body.len();
                 message.write(host, &mut body);
             }
+            // Cached messages are read without waiting, so let other requests run.
+            Some(_) => tokio::task::coop::consume_budget().await,
             None if messages.is_gone(&pull.topic, pull.queue, offset) => {}
             // This node has the index but not yet the log entry, as a new member may. Fail the
             // pull, because skipping the message would lose it for this consumer.
@@ -262,8 +322,8 @@ async fn read(peer: &Peer, pull: &Pull, found: Vec<(u64, Position)>, mut next: u
             }
         }
     }
-    let reply = Reply::new(response::SUCCESS, "FOUND").body(body);
-    Ok(bounds(messages, pull, next, reply))
+    messages.count_out(&pull.group, &pull.topic, count, body_bytes, started);
+    Ok((body, next))
 }
 
 fn moved(messages: &Messages, pull: &Pull, next: u64, why: &str) -> Reply {

@@ -1,14 +1,13 @@
 //! Looking up messages by offset ID, key or unique ID.
 
-use std::collections::HashSet;
-
 use diwan_rocketmq::codes::response;
 use diwan_rocketmq::key;
 
 use super::request::{Outcome, Reply, Request, invalid};
 use crate::api::produce::keys;
 use crate::api::{Delivered, Messages};
-use crate::state::{Broker, Position, checksum};
+use crate::segment::Queued;
+use crate::state::{Position, checksum, key_checksum};
 
 /// Maximum number of messages returned by one query.
 const COUNT_MAX: usize = 64;
@@ -45,7 +44,8 @@ pub(super) async fn by_key(messages: &Messages, request: &Request) -> Outcome {
     let by_id =
         fields.get("_UNIQUE_KEY_QUERY") == Some("true") || fields.get("indexType") == Some("U");
     let found = find(messages, &topic, wanted, by_id, count.min(COUNT_MAX)).await?;
-    let in_time = |message: &&Delivered| (from_ms..=to_ms).contains(&(message.stored_ms as i64));
+    let in_time =
+        |message: &&Delivered| (from_ms..=to_ms).contains(&(message.client_stored_ms() as i64));
     let mut body = Vec::new();
     for message in found.iter().filter(|message| by_id || in_time(message)) {
         message.write(messages.store_host(), &mut body);
@@ -62,25 +62,6 @@ pub(super) async fn by_key(messages: &Messages, request: &Request) -> Outcome {
         .body(body))
 }
 
-/// Returns the queue, offset and place of the messages whose checksum matches a key or an ID.
-fn candidates(state: &Broker, topic: &str, wanted: &str, by_id: bool) -> Vec<(u32, u64, Position)> {
-    let mut keyed = HashSet::new();
-    if !by_id {
-        keyed.extend(state.by_key(topic, wanted));
-    }
-    let sum = checksum(wanted);
-    let queues = state
-        .topic(topic)
-        .into_iter()
-        .flat_map(|topic| topic.queues());
-    let matches = queues.flat_map(|(number, queue)| {
-        let records = queue.iter(0);
-        let records = records.filter(|(_, it)| by_id && it.id == sum || keyed.contains(&it.place));
-        records.map(move |(offset, record)| (number, offset, record.place))
-    });
-    matches.take(LOOK_MAX).collect()
-}
-
 async fn find(
     messages: &Messages,
     topic: &str,
@@ -89,11 +70,20 @@ async fn find(
     count: usize,
 ) -> std::io::Result<Vec<Delivered>> {
     messages.read().await;
-    let (name, key) = (topic.to_owned(), wanted.to_owned());
-    let scan = messages.scan(move |state| candidates(state, &name, &key, by_id));
-    let places = scan.await?;
+    let sum = if by_id {
+        checksum(wanted)
+    } else {
+        key_checksum(topic, wanted)
+    };
+    let search = messages.search(Some(topic.into()), move |_| [sum].into(), 0, LOOK_MAX);
     let mut found = Vec::new();
-    for (queue, offset, place) in places {
+    for Queued {
+        queue,
+        offset,
+        place,
+        ..
+    } in search.await?.into_iter().rev()
+    {
         let message = messages
             .message(&topic.into(), queue, offset, place)
             .await?;

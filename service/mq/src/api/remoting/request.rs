@@ -6,10 +6,12 @@ use std::str::FromStr;
 use bytes::Bytes;
 use diwan_rocketmq::codes::response;
 use diwan_rocketmq::{Command, Fields, check_group, json};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::api::ChangeError;
-use crate::api::filter::UnsupportedFilter;
+use crate::api::filter::FilterError;
 use crate::state::{Name, Rejection};
 
 /// Result of a remoting handler. Both success and failure are sent as a `Reply`.
@@ -46,10 +48,16 @@ impl Reply {
         self.body = body.into();
         self
     }
+
+    /// Returns a success response with a JSON body.
+    pub(super) fn json(body: &impl Serialize) -> Outcome {
+        let body = serde_json::to_vec(body).map_err(|it| Self::new(response::SYSTEM_ERROR, it))?;
+        Ok(Self::ok().body(body))
+    }
 }
 
-impl From<UnsupportedFilter> for Reply {
-    fn from(error: UnsupportedFilter) -> Self {
+impl From<FilterError> for Reply {
+    fn from(error: FilterError) -> Self {
         Self::new(response::SUBSCRIPTION_PARSE_FAILED, error.to_string())
     }
 }
@@ -61,7 +69,7 @@ impl From<ChangeError> for Reply {
                 Rejection::NoTopic(_) => response::TOPIC_NOT_EXIST,
                 Rejection::NoGroup(_) => response::SUBSCRIPTION_GROUP_NOT_EXIST,
                 Rejection::NotWritable(_) | Rejection::NotReadable(_) => response::NO_PERMISSION,
-                Rejection::NotWaiting | Rejection::StillNeeded => response::ILLEGAL_OPERATION,
+                Rejection::NotWaiting => response::ILLEGAL_OPERATION,
                 Rejection::NoQueue { .. } => response::INVALID_PARAMETER,
                 // A RocketMQ broker uses the same code when its disk is full.
                 Rejection::DiskFull => response::SERVICE_NOT_AVAILABLE,
@@ -130,6 +138,17 @@ impl Request {
     pub(super) fn json(&self) -> Result<Value, Reply> {
         json::read(&self.body)
             .map_err(|error| invalid(format!("the request body is not valid JSON: {error}")))
+    }
+
+    /// Parses the JSON body into a typed request.
+    pub(super) fn typed<T: DeserializeOwned>(&self) -> Result<T, Reply> {
+        serde_json::from_value(self.json()?)
+            .map_err(|error| invalid(format!("the request body is invalid: {error}")))
+    }
+
+    /// Returns an optional field, or `None` if it is missing or empty.
+    pub(super) fn optional(&self, name: &str) -> Option<&str> {
+        self.command.fields.get(name).filter(|it| !it.is_empty())
     }
 }
 

@@ -14,12 +14,7 @@ type Need<'a> = (Right, Cow<'a, str>);
 
 /// Authenticates a request and checks that its sender has the required permissions.
 pub(super) fn check(messages: &Messages, request: &Request) -> Result<(), Reply> {
-    // Route queries need no authentication, as on the RocketMQ name server.
-    let is_route = matches!(
-        request.command.code,
-        code::GET_ROUTEINFO_BY_TOPIC | code::GET_BROKER_CLUSTER_INFO
-    );
-    if is_route {
+    if super::name_server::is_public(request) {
         Ok(())
     } else {
         check_all(messages, request, || wanted(request))
@@ -122,6 +117,23 @@ pub(super) fn change(request: &Request) -> Option<String> {
         code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => {
             format!("set group {}", in_body("groupName"))
         }
+        code::UPDATE_AND_CREATE_TOPIC_LIST => {
+            format!(
+                "set topics {}",
+                listed(request, "topicConfigList", "topicName")
+            )
+        }
+        code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => {
+            format!(
+                "set groups {}",
+                listed(request, "groupConfigList", "groupName")
+            )
+        }
+        code::CLONE_GROUP_OFFSET => format!(
+            "copy offsets of group {} to group {}",
+            field("srcGroup"),
+            field("destGroup")
+        ),
         code::DELETE_SUBSCRIPTIONGROUP => format!("delete group {}", field("groupName")),
         code::INVOKE_BROKER_TO_RESET_OFFSET => {
             format!("reset group {} in topic {}", field("group"), field("topic"))
@@ -129,6 +141,19 @@ pub(super) fn change(request: &Request) -> Option<String> {
         code::SET_MESSAGE_REQUEST_MODE => format!("set mode of group {}", in_body("consumerGroup")),
         _ => return None,
     })
+}
+
+/// Returns the first names in a list of a request body, and the number of further ones.
+fn listed(request: &Request, list: &str, name: &str) -> String {
+    const NAMES_MAX: usize = 20;
+    let body = request.json().unwrap_or_default();
+    let all = body[list].as_array().map(Vec::as_slice).unwrap_or_default();
+    let names = all.iter().take(NAMES_MAX).map(|it| text_of(it, name));
+    let names = names.collect::<Vec<_>>().join(", ");
+    match all.len().saturating_sub(NAMES_MAX) {
+        0 => names,
+        more => format!("{names} and {more} more"),
+    }
 }
 
 /// Returns the consumer groups that a request body names. The handler rejects a malformed body

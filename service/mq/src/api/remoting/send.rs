@@ -1,5 +1,7 @@
 //! Remoting send requests: single messages, batches and replies.
 
+use std::fmt::Write as _;
+
 use diwan_rocketmq::codes::{request as code, response};
 use diwan_rocketmq::{OffsetId, Properties, batch as read_batch, check_topic, key, sys_flag};
 use tokio::time::Instant;
@@ -7,7 +9,7 @@ use tokio::time::Instant;
 use super::request::{Outcome, Reply, Request, invalid};
 use super::session::Peer;
 use crate::api::delay;
-use crate::api::message::{BODY_BYTES_MAX, Outgoing, PROPERTIES_BYTES_MAX, unique_id};
+use crate::api::message::{BODY_BYTES_MAX, Outgoing, PROPERTIES_BYTES_MAX, REGION, unique_id};
 use crate::api::produce::SendResult;
 use crate::state::{DeliveryTime, Name, checksum, dead_topic};
 
@@ -61,6 +63,7 @@ fn message(
     flag: i32,
     properties: &str,
     body: bytes::Bytes,
+    now: Instant,
 ) -> Result<Outgoing, Reply> {
     if body.is_empty() || body.len() > BODY_BYTES_MAX || properties.len() > PROPERTIES_BYTES_MAX {
         let why = format!(
@@ -74,9 +77,7 @@ fn message(
     let properties = Properties::read(properties);
     let id = properties.get(key::UNIQUE_ID).filter(|id| !id.is_empty());
     let mut sends = peer.sends.borrow_mut();
-    let repeatable = id
-        .map(unique_id)
-        .filter(|id| sends.begin(*id, Instant::now()));
+    let repeatable = id.map(unique_id).filter(|id| sends.begin(*id, now));
     let is_half = properties.get(key::TRANSACTION) == Some("true")
         || header.sys_flag & sys_flag::TRANSACTION == sys_flag::PREPARED;
     Ok(Outgoing {
@@ -91,7 +92,7 @@ fn message(
         born_ms: header.born_ms,
         born_host: peer.link.peer,
         reconsume_times: header.reconsume_times,
-        due: delay::due(&properties),
+        due: peer.messages.settings().delay_levels.due(&properties),
         is_half,
         properties,
         body,
@@ -100,20 +101,21 @@ fn message(
     })
 }
 
-/// Stores messages for one topic. Returns their results and their unique IDs.
-async fn store(
-    peer: &Peer,
-    messages: Vec<Outgoing>,
-) -> Result<(Vec<SendResult>, Vec<String>), Reply> {
-    let id = |message: &Outgoing| message.properties.get(key::UNIQUE_ID).map(str::to_owned);
-    let ids: Vec<String> = messages
-        .iter()
-        .map(|message| id(message).unwrap_or_default())
-        .collect();
+/// Stores messages for one topic. Returns their results and their comma-separated unique IDs.
+async fn store(peer: &Peer, messages: Vec<Outgoing>) -> Result<(Vec<SendResult>, String), Reply> {
+    let (mut ids, mut tracked) = (String::new(), Vec::with_capacity(messages.len()));
+    for message in &messages {
+        let id = message.properties.get(key::UNIQUE_ID).unwrap_or_default();
+        ids.extend([id, ","]);
+        if !id.is_empty() {
+            tracked.push(message.repeatable.unwrap_or_else(|| unique_id(id)));
+        }
+    }
+    ids.pop();
     let sent = peer.messages.send_all_by(messages, &peer.gatherer).await?;
     let (mut sends, now) = (peer.sends.borrow_mut(), Instant::now());
-    for id in ids.iter().filter(|id| !id.is_empty()) {
-        sends.end(unique_id(id), now);
+    for id in tracked {
+        sends.end(id, now);
     }
     Ok((sent, ids))
 }
@@ -121,17 +123,19 @@ async fn store(
 /// Returns the comma-separated offset IDs. The ID is empty for a message that is not committed yet.
 fn offset_ids(peer: &Peer, sent: &[SendResult]) -> String {
     let host = peer.messages.store_host();
-    let ids = sent.iter().map(|sent| {
-        let id = sent.stored.map(|stored| OffsetId {
-            host,
-            offset: stored.place.offset(),
-        });
-        id.map(|id| id.to_string()).unwrap_or_default()
-    });
-    ids.collect::<Vec<_>>().join(",")
+    let mut ids = String::with_capacity(33 * sent.len());
+    for sent in sent {
+        if let Some(offset) = sent.stored.map(|stored| stored.place.offset()) {
+            // Writing to a string cannot fail.
+            let _ = write!(ids, "{}", OffsetId { host, offset });
+        }
+        ids.push(',');
+    }
+    ids.pop();
+    ids
 }
 
-fn reply_to(peer: &Peer, sent: &[SendResult], ids: &[String]) -> Outcome {
+fn reply_to(peer: &Peer, sent: &[SendResult], ids: &str) -> Outcome {
     let first = sent
         .first()
         .ok_or_else(|| invalid("the send request contains no messages"))?;
@@ -139,10 +143,9 @@ fn reply_to(peer: &Peer, sent: &[SendResult], ids: &[String]) -> Outcome {
         .field("msgId", offset_ids(peer, sent))
         .field("queueId", first.queue)
         .field("queueOffset", first.offset())
-        .field("transactionId", ids.join(","))
-        .field("MSG_REGION", "DefaultRegion")
-        // Diwan does not store RocketMQ message traces.
-        .field("TRACE_ON", "false"))
+        .field("transactionId", ids)
+        .field(key::REGION, REGION)
+        .field(key::TRACE_ON, "true"))
 }
 
 /// Returns the dead-letter topic if a message sent to a retry topic has exhausted its retries.
@@ -169,7 +172,14 @@ pub(super) async fn one(peer: &Peer, request: &Request) -> Outcome {
         return Box::pin(batch(peer, request)).await;
     }
     let body = request.body.clone();
-    let mut message = message(peer, &header, header.flag, properties(request), body)?;
+    let mut message = message(
+        peer,
+        &header,
+        header.flag,
+        properties(request),
+        body,
+        Instant::now(),
+    )?;
     if let Some(dead) = given_up(peer, &header) {
         (message.topic, message.queue, message.due) = (dead, Some(0), DeliveryTime::Now);
         // Reset the count, so that the message gets all its retries again if an operator resends
@@ -185,7 +195,7 @@ pub(super) async fn one(peer: &Peer, request: &Request) -> Outcome {
         DeliveryTime::After(ms) => peer.messages.now_ms().saturating_add(ms),
     };
     let broker = &peer.messages.settings().broker_name;
-    let handle = delay::recall_handle(&header.topic, broker, due_ms, &ids.concat());
+    let handle = delay::recall_handle(&header.topic, broker, due_ms, &ids);
     Ok(reply.field("recallHandle", handle))
 }
 
@@ -202,7 +212,7 @@ pub(super) async fn batch(peer: &Peer, request: &Request) -> Outcome {
     if header.queue < 0 {
         header.queue = 0;
     }
-    let mut messages = Vec::new();
+    let (mut messages, now) = (Vec::with_capacity(parts.len()), Instant::now());
     for (flag, body, properties) in parts {
         let message = message(
             peer,
@@ -210,6 +220,7 @@ pub(super) async fn batch(peer: &Peer, request: &Request) -> Outcome {
             flag,
             properties,
             request.body.slice_ref(body),
+            now,
         )?;
         if message.is_half || message.due != DeliveryTime::Now {
             return Err(Reply::new(

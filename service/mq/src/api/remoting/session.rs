@@ -26,7 +26,7 @@ use crate::api::gather::Gatherer;
 /// Maximum number of server requests queued for a client.
 const PUSHES_MAX: usize = 1_024;
 /// RocketMQ broker version reported to clients. Clients use it to detect supported features.
-const VERSION: i32 = 513;
+pub(super) const VERSION: i32 = 513;
 
 static NEXT_LINK: AtomicU64 = AtomicU64::new(1);
 
@@ -55,6 +55,9 @@ impl RemotingSession {
     ) -> Self {
         // Clients retry requests that got no response, so the connection may be closed at any time.
         connection.set_may_end_any_time();
+        // RocketMQ 4 clients retry a pending send immediately after a reset. After an orderly
+        // close, they wait until it times out.
+        connection.set_reset_on_crash();
         let (pushes, to_push) = mpsc::channel(PUSHES_MAX);
         let link = Link {
             id: NEXT_LINK.fetch_add(1, Relaxed),

@@ -7,7 +7,8 @@ use diwan_rocketmq::{key, sys_flag};
 
 use super::request::{Outcome, Reply, Request, invalid};
 use super::rights;
-use crate::api::{ChangeError, Messages, delay};
+use crate::api::message::REGION;
+use crate::api::{ChangeError, Messages};
 use crate::state::{Back, Command, Position, Rejection, checksum};
 
 fn place(request: &Request, name: &str) -> Result<Position, Reply> {
@@ -68,22 +69,25 @@ pub(super) async fn back(messages: &Messages, request: &Request) -> Outcome {
         Reply::new(response::SUBSCRIPTION_GROUP_NOT_EXIST, why)
     })?;
     let said: i64 = request.number_or("maxReconsumeTimes", -1)?;
+    let levels = &messages.settings().delay_levels;
     let after_ms = match u32::try_from(level) {
         Err(_) => None,
-        Ok(0) => Some(config.retry_after_ms(message.reconsume_times)),
-        Ok(level) => Some(delay::of_level(level)),
+        Ok(0) => Some(levels.retry_after_ms(&config, message.reconsume_times)),
+        Ok(level) => Some(levels.delay_ms(level)),
     };
     let times_max = u32::try_from(said).unwrap_or(config.retries_max);
     let back = Back {
-        group,
+        group: group.clone(),
         place,
         tag: checksum(message.tag().unwrap_or_default()),
         id: checksum(message.properties.get(key::UNIQUE_ID).unwrap_or_default()),
         after_ms,
         times_max: times_max.saturating_sub(message.message.reconsume_times),
         bytes: message.message.bytes,
+        from: Some((message.topic, message.queue, message.offset)),
     };
     messages.change(Command::Back(back)).await?;
+    messages.count_sent_back(group, message.message.topic);
     Ok(Reply::ok())
 }
 
@@ -92,5 +96,5 @@ pub(super) async fn recall(messages: &Messages, request: &Request) -> Outcome {
     let topic = request.name("topic")?;
     let handle = request.text("recallHandle")?;
     let id = messages.recall(&topic, handle).await?;
-    Ok(Reply::ok().field("msgId", id))
+    Ok(Reply::ok().field("msgId", id).field(key::REGION, REGION))
 }

@@ -1,10 +1,9 @@
-//! Copy-forward, bounded expiry and the restore marker. The test log deletes released entries.
+//! Expiry, the removal of dead letters and the restore marker.
 
 use std::collections::BTreeSet;
 
 use diwan_mq::state::{
-    Back, Broker, Command, CommandResult, DeliveryTime, Move, Position, Put, Rejection, Retention,
-    TopicConfig,
+    Back, Broker, Command, CommandResult, Position, Put, Retention, TopicConfig,
 };
 use diwan_service_host::Service as _;
 
@@ -23,7 +22,7 @@ fn committed(log: &Log, group: &str, queue: u32) -> Option<u64> {
     log.state.lock().group(group)?.progress("t", queue)?.offset
 }
 
-fn dead_letter(place: Position) -> Command {
+pub fn dead_letter(place: Position) -> Command {
     Command::Back(Back {
         group: "g".into(),
         place,
@@ -32,42 +31,16 @@ fn dead_letter(place: Position) -> Command {
         after_ms: None,
         times_max: 0,
         bytes: 0,
+        from: None,
     })
 }
 
-fn drop_queue(log: &mut Log, queue: u32) {
+pub fn drop_queue(log: &mut Log, queue: u32) {
     log.apply(Command::Drop {
         topic: "t".into(),
         queue,
         before: u64::MAX,
     });
-}
-
-fn request_compaction(log: &mut Log) {
-    let before = log.entries.len() as u64 + 1;
-    log.apply(Command::Compact { before });
-}
-
-/// Runs compaction as the leader would, two messages at a time, and restores a snapshot after each
-/// step.
-fn compact(log: &mut Log) {
-    request_compaction(log);
-    loop {
-        let state = log.state.lock().frozen();
-        let pending = state.pending_moves(2);
-        if let Some(release) = state.release_command(&pending) {
-            assert_eq!(log.apply(release), CommandResult::Done);
-        }
-        log.restore();
-        if pending.is_empty() {
-            return;
-        }
-        for one in pending {
-            let entry = &log.entries[one.location.index as usize - 1];
-            let copy = Move::new(one.origin, entry, one.location.at, log.now_ms);
-            log.apply(Command::Move(copy.unwrap()));
-        }
-    }
 }
 
 /// Runs expiry to completion, and returns the number of commands.
@@ -90,92 +63,30 @@ pub fn expire(log: &mut Log, keep_ms: u64) -> usize {
 }
 
 #[test]
-fn every_kind_of_retained_message_survives_repeated_truncation() {
+fn sealed_messages_expire_by_runs_and_only_when_consumed() {
     let mut log = Log::default();
-    let unconsumed = log.put(message("unconsumed"));
-    let due = DeliveryTime::After(1_000);
-    log.put(Put {
-        due,
-        ..message("timer")
-    });
-    let [committed, rolled_back] = ["committed", "rolled back"].map(|body| {
-        log.put(Put {
-            is_half: true,
-            ..message(body)
-        })
-    });
-    let poison = log.put(Put {
-        queue: 1,
-        ..message("poison")
-    });
-    log.put(Put {
-        queue: 1,
-        ..message("garbage")
-    });
-    log.apply(dead_letter(poison.place));
-    log.apply(dead_letter(unconsumed.place));
-    drop_queue(&mut log, 1);
-    let (stored_ms, end) = (log.now_ms, log.entries.len() as u64);
-
-    for round in 1..=3 {
-        compact(&mut log);
-        assert_eq!(log.state.lock().compaction().moved, 5 * round);
-        log.wait(100);
+    commit(&mut log, "g", 0, 0);
+    for bodies in [["a", "b"], ["c", "d"]] {
+        for body in bodies {
+            log.put(message(body));
+            log.wait(10 * HOUR);
+        }
+        log.seal();
     }
-    assert!(log.state.lock().oldest_needed() > Some(end));
-    assert_eq!(log.stored(unconsumed.place).stored_ms, Some(stored_ms));
-    let record = log.topic("t").queue(0).unwrap().get(unconsumed.offset);
-    assert_eq!(record.unwrap().place, unconsumed.place);
-
-    for (half, commit) in [(committed, true), (rolled_back, false)] {
-        log.apply(Command::End {
-            place: half.place,
-            commit,
-        });
-    }
-    log.apply(dead_letter(committed.place));
-    log.wait(1_000);
-    compact(&mut log);
-    assert_eq!(log.bodies("t", 0), ["unconsumed", "committed", "timer"]);
-    assert_eq!(
-        log.bodies("%DLQ%g", 0),
-        ["poison", "unconsumed", "committed"]
-    );
-    assert_eq!(log.state.lock().locate(rolled_back.place), None);
-}
-
-#[test]
-fn a_send_back_that_races_with_a_release_loses_no_bytes() {
-    let mut log = Log::default();
-    let [revived, late] = ["revived", "late"].map(|body| log.put(message(body)).place);
-    drop_queue(&mut log, 0);
-    request_compaction(&mut log);
-    let release = log.state.lock().frozen().release_command(&[]).unwrap();
-    assert_eq!(log.apply(dead_letter(revived)), CommandResult::Done);
-    assert_eq!(
-        log.apply(release),
-        CommandResult::Refused(Rejection::StillNeeded)
-    );
-    compact(&mut log);
-    assert_eq!(
-        log.apply(dead_letter(late)),
-        CommandResult::Refused(Rejection::OldReceipt)
-    );
-    assert_eq!(log.bodies("%DLQ%g", 0), ["revived"]);
-}
-
-#[test]
-fn a_copied_message_expires_by_its_original_time() {
-    let mut log = Log::default();
-    log.put(message("old"));
-    log.wait(71 * HOUR);
-    log.put(message("new"));
-    compact(&mut log);
-    expire(&mut log, 72 * HOUR);
-    assert_eq!(log.bodies("t", 0), ["old", "new"]);
-    log.wait(2 * HOUR);
-    expire(&mut log, 72 * HOUR);
-    assert_eq!(log.bodies("t", 0), ["new"]);
+    // The ages are now 40, 30, 20 and 10 hours.
+    expire(&mut log, 15 * HOUR);
+    assert_eq!(log.bodies("t", 0), ["a", "b", "c", "d"]);
+    commit(&mut log, "g", 0, 1);
+    expire(&mut log, 15 * HOUR);
+    assert_eq!(log.bodies("t", 0), ["b", "c", "d"]);
+    commit(&mut log, "g", 0, 4);
+    expire(&mut log, 15 * HOUR);
+    log.collect();
+    assert_eq!(log.bodies("t", 0), ["c", "d"]);
+    assert_eq!(log.segments.files().len(), 1);
+    expire(&mut log, 5 * HOUR);
+    log.collect();
+    assert!(log.bodies("t", 0).is_empty() && log.segments.files().is_empty());
 }
 
 #[test]
@@ -263,24 +174,24 @@ fn version_3_is_not_affected_by_the_commands_of_version_4() {
         assert_eq!(log.state.lock().oldest_needed(), Some(2));
         log.snapshot()
     };
-    let release = Command::Release {
-        before: 4,
-        last_copy: 0,
-    };
-    let bytes = snapshot([Command::Compact { before: 4 }, release, Command::Restored]);
+    let bytes = snapshot([
+        Command::Seal { through: 3 },
+        Command::Forget(vec![3]),
+        Command::Restored,
+    ]);
     assert_eq!(
         bytes,
         snapshot([Command::Tick, Command::Tick, Command::Tick])
     );
     let text = String::from_utf8_lossy(&bytes);
     assert!(
-        ["\"bytes\"", "compaction", "restored"]
+        ["\"bytes\"", "sealed", "restored"]
             .iter()
             .all(|key| !text.contains(key))
     );
 }
 
-/// Compares random removals of dead letters with a model. Compaction, expiry and snapshots happen
+/// Compares random removals of dead letters with a model. Sealing, expiry and snapshots happen
 /// in between, and the queue spans several chunks of the index.
 #[test]
 fn removing_selected_dead_letters_loses_no_other_message() {
@@ -303,13 +214,11 @@ fn removing_selected_dead_letters_loses_no_other_message() {
             }
             // From now on, only the dead letters and retries keep the messages.
             drop_queue(&mut log, 0);
-            request_compaction(&mut log);
+            if below(2) == 0 {
+                log.seal();
+            }
             let stale = log.state.lock().frozen();
-            let (moves, release) = (stale.pending_moves(below(600)), |moves: &[_]| {
-                stale.release_command(moves)
-            });
-
-            let records = Vec::from_iter(log.topic("%DLQ%g").queue(0).unwrap().iter(0));
+            let records = log.records("%DLQ%g", 0, 0);
             let chosen = BTreeSet::from_iter((0..below(30)).map(|_| below(dead.len())));
             let (places, resends) = (
                 chosen.iter().map(|at| records[*at].1.place).collect(),
@@ -337,15 +246,7 @@ fn removing_selected_dead_letters_loses_no_other_message() {
             );
             chosen.iter().rev().for_each(|at| drop(dead.remove(*at)));
 
-            // The leader planned these steps before the removal.
-            if let Some(release) = release(&moves) {
-                log.apply(release);
-            }
-            for one in moves {
-                let entry = &log.entries[one.location.index as usize - 1];
-                let copy = Move::new(one.origin, entry, one.location.at, log.now_ms);
-                log.apply(Command::Move(copy.unwrap()));
-            }
+            log.collect_as_of(&stale);
             log.wait(HOUR);
             expire(&mut log, 72 * HOUR);
             if below(2) == 0 {
@@ -358,6 +259,6 @@ fn removing_selected_dead_letters_loses_no_other_message() {
                 "seed {seed}, round {round}"
             );
         }
-        assert!(log.state.lock().compaction().released > 1, "seed {seed}");
+        assert!(log.state.lock().sealed() > 1, "seed {seed}");
     }
 }

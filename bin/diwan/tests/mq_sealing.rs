@@ -1,4 +1,4 @@
-//! Long-lived messages do not keep the queue's log from being truncated.
+//! Sealed messages stay usable, and long-lived ones do not keep deleted messages on the disk.
 
 use std::fs;
 
@@ -37,7 +37,7 @@ fn send_back(client: &mut Client, offset: &str) {
 }
 
 #[test]
-fn retained_messages_are_copied_forward_even_while_sends_are_rejected() {
+fn disk_space_is_freed_even_while_sends_are_rejected() {
     let root = tempfile::tempdir().unwrap();
     let settings = format!("reserve_mb = 1\n[wal]\nsegment_bytes = {SEGMENT}\n");
     let mut queue = start_with(root.path(), &settings);
@@ -87,11 +87,13 @@ fn retained_messages_are_copied_forward_even_while_sends_are_rejected() {
     queue.node.until("GET /raft/mq", |(_, status)| {
         serde_json::from_str::<Value>(status).unwrap()["compacted"].as_u64() >= Some(last)
     });
-    queue
-        .node
-        .until("GET /metrics", has("diwan_mq_copied_forward_total 5\n"));
+    queue.node.until("GET /metrics", |(_, metrics)| {
+        let mut lines = metrics.lines();
+        let bytes = lines.find_map(|line| line.strip_prefix("diwan_mq_segment_bytes "));
+        bytes.is_some_and(|bytes| (1..5_000).contains(&bytes.parse::<u64>().unwrap()))
+    });
 
-    // A restart empties the cache of entries.
+    // A restart empties the caches.
     queue.restart();
     let mut client = queue.connect();
     assert_eq!(orders(&mut client), before);

@@ -1,0 +1,118 @@
+//! A model of RocketMQ's allow and deny rules, and its conversion into Diwan's permissions.
+//!
+//! Diwan's permissions can only allow. The conversion never allows a topic or group that the rules
+//! deny, so it replaces a wildcard that overlaps a deny rule with a list of existing names.
+
+use std::collections::BTreeSet;
+
+use crate::report::State;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Right {
+    Send,
+    Consume,
+    Group,
+}
+
+impl Right {
+    fn word(self) -> &'static str {
+        match self {
+            Self::Send => "send",
+            Self::Consume => "consume",
+            Self::Group => "group",
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Rule {
+    pub(super) right: Right,
+    /// A name, or a prefix followed by `*`.
+    pub(super) pattern: String,
+    pub(super) allows: bool,
+}
+
+/// Returns whether `pattern` matches a name, or every name of another pattern.
+pub(super) fn covers(pattern: &str, other: &str) -> bool {
+    let prefix = pattern.strip_suffix('*');
+    pattern == other || prefix.is_some_and(|prefix| other.starts_with(prefix))
+}
+
+/// The topics and groups that exist.
+pub(super) struct Names<'a> {
+    pub(super) topics: Vec<&'a str>,
+    pub(super) groups: Vec<&'a str>,
+}
+
+#[derive(Default)]
+pub(super) struct Account {
+    pub(super) name: String,
+    pub(super) secret: String,
+    pub(super) is_admin: bool,
+    pub(super) is_disabled: bool,
+    /// The first rule that matches a request decides it. Without a match, it is denied.
+    pub(super) rules: Vec<Rule>,
+    /// Descriptions of the parts that Diwan cannot express.
+    pub(super) omissions: Vec<String>,
+}
+
+fn is_word(text: &str) -> bool {
+    !text.is_empty() && !text.contains(|it: char| it.is_whitespace() || it.is_control())
+}
+
+impl Account {
+    /// Returns the secret and the permissions as a line of the users file has them, or the reason
+    /// why the account has no line.
+    pub(super) fn definition(&mut self, names: &Names<'_>) -> Result<String, State> {
+        if self.is_disabled {
+            return Err(State::Omitted("the account, which is disabled".to_owned()));
+        }
+        if !is_word(&self.name) || !is_word(&self.secret) {
+            let why = "the name or the secret is empty or contains white space";
+            return Err(State::Failed(why.to_owned()));
+        }
+        let permissions = Vec::from_iter(self.permissions(names)).join(" ");
+        if permissions.is_empty() {
+            let what = "the account, which may neither send nor consume";
+            return Err(State::Omitted(what.to_owned()));
+        }
+        Ok(format!("{} {permissions}", self.secret))
+    }
+
+    pub(super) fn permissions(&mut self, names: &Names<'_>) -> BTreeSet<String> {
+        if self.is_admin {
+            return ["admin".to_owned()].into();
+        }
+        let mut permissions = BTreeSet::new();
+        for (index, rule) in self.rules.iter().enumerate() {
+            let (word, pattern) = (rule.right.word(), &*rule.pattern);
+            let earlier = self.rules[..index].iter();
+            let denied = earlier.filter(|it| it.right == rule.right && !it.allows);
+            let mut denied = denied.map(|it| &*it.pattern);
+            if !rule.allows || !is_word(pattern) || denied.clone().any(|it| covers(it, pattern)) {
+                continue;
+            }
+            let is_denied = {
+                let denied = denied.clone();
+                move |name: &str| denied.clone().any(|it| covers(it, name))
+            };
+            if !denied.any(|it| covers(pattern, it)) {
+                permissions.insert(format!("{word}:{pattern}"));
+                continue;
+            }
+            let existing = match rule.right {
+                Right::Group => &names.groups,
+                _ => &names.topics,
+            };
+            let allowed = existing
+                .iter()
+                .filter(|name| is_word(name) && !name.contains('*'));
+            let allowed = allowed.filter(|name| covers(pattern, name) && !is_denied(name));
+            permissions.extend(allowed.map(|name| format!("{word}:{name}")));
+            self.omissions.push(format!(
+                "{word}:{pattern} for names that do not exist yet, because it has exceptions"
+            ));
+        }
+        permissions
+    }
+}

@@ -1,0 +1,218 @@
+//! The topics, groups and subscriptions of the old brokers, merged into one description.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+
+use diwan_rocketmq::codes::response;
+use diwan_rocketmq::name_server::is_system_topic;
+use serde::Deserialize;
+
+use super::broker::{Broker, Group, Topic, unless};
+use crate::Error;
+use crate::report::{Finding, State};
+
+pub(super) const MESSAGE_TYPE: &str = "message.type";
+pub(super) const DELAY_LEVELS: &str = "messageDelayLevel";
+pub(super) const READ_WRITE: u32 = 6;
+const GET_ALL_MESSAGE_REQUEST_MODE: i32 = 402;
+const MESSAGE_TYPES: [&str; 5] = ["NORMAL", "FIFO", "DELAY", "TRANSACTION", "MIXED"];
+const MESSAGE_BYTES_MAX: u64 = 4 << 20;
+
+/// Returns whether an application has created a topic, and not the broker.
+pub(super) fn is_user_topic(name: &str, broker: &Broker) -> bool {
+    let is_reply = name.strip_suffix("_REPLY_TOPIC") == Some(&broker.cluster);
+    let is_of_group = name.starts_with("%RETRY%") || name.starts_with("%DLQ%");
+    let is_named_after_broker = name == broker.name || name == broker.cluster;
+    !(is_system_topic(name) || is_reply || is_of_group || is_named_after_broker)
+}
+
+/// Returns whether a group belongs to an application, and not to the broker or its tools.
+///
+/// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/MixAll.java
+pub(super) fn is_user_group(name: &str) -> bool {
+    const NAMES: [&str; 5] = [
+        "TOOLS_CONSUMER",
+        "FILTERSRV_CONSUMER",
+        "SELF_TEST_C_GROUP",
+        "SCHEDULE_CONSUMER",
+        "CID_ONS-HTTP-PROXY",
+    ];
+    const PREFIXES: [&str; 3] = [
+        "CID_RMQ_SYS_",
+        "CID_ONSAPI_",
+        "CID_DefaultHeartBeatSyncerTopic",
+    ];
+    !NAMES.contains(&name) && !PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+#[derive(Default)]
+pub(super) struct Metadata {
+    pub(super) topics: BTreeMap<String, Topic>,
+    pub(super) groups: BTreeMap<String, Group>,
+    /// Each group with a topic in which it has an offset.
+    pub(super) subscriptions: BTreeSet<(String, String)>,
+    /// The settings of each broker, by broker name.
+    pub(super) settings: BTreeMap<String, BTreeMap<String, String>>,
+    /// Everything that the target will not have.
+    pub(super) omissions: BTreeSet<Finding>,
+}
+
+impl Metadata {
+    pub(super) async fn read(brokers: &[Broker]) -> Result<Self, Error> {
+        let mut metadata = Self::default();
+        for broker in brokers {
+            let topics = broker.topics().await?;
+            for (name, topic) in topics.configs {
+                if is_user_topic(&name, broker) {
+                    metadata.add_topic(name, topic);
+                }
+            }
+            for name in topics.static_topics.keys() {
+                metadata.omit("topic", name, "the queue mapping of a static topic");
+            }
+            for name in &broker.order_layouts {
+                metadata.omit("topic", name, "the name server's ORDER_TOPIC_CONFIG entry");
+            }
+            let groups = broker.groups().await?;
+            for (name, group) in groups.configs {
+                if is_user_group(&name) {
+                    metadata.add_group(name, group);
+                }
+            }
+            for (name, topics) in groups.forbidden {
+                for (topic, _) in topics.iter().filter(|(_, bits)| **bits != 0) {
+                    metadata.omit("group", &name, &format!("the ban on reading {topic}"));
+                }
+            }
+            metadata
+                .subscriptions
+                .extend(broker.offsets().await?.into_keys());
+            metadata.read_request_modes(broker).await?;
+            metadata.add_settings(&broker.name, broker.settings().await?);
+        }
+        let (topics, groups) = (&metadata.topics, &metadata.groups);
+        let subscriptions = &mut metadata.subscriptions;
+        subscriptions
+            .retain(|(group, topic)| groups.contains_key(group) && topics.contains_key(topic));
+        Ok(metadata)
+    }
+
+    fn omit(&mut self, kind: &'static str, name: &str, what: &str) {
+        let state = State::Omitted(what.to_owned());
+        self.omissions.insert(Finding::new(kind, &name, state));
+    }
+
+    /// Adds a topic. If several brokers have it, it gets their largest number of queues and every
+    /// permission that one of them grants.
+    fn add_topic(&mut self, name: String, mut topic: Topic) {
+        topic.perm &= READ_WRITE;
+        for (key, value) in std::mem::take(&mut topic.attributes) {
+            match (&*key, &*value) {
+                (MESSAGE_TYPE, kind) if MESSAGE_TYPES.contains(&kind) => {
+                    topic.attributes.insert(key, value);
+                }
+                // These are defaults, or are reported elsewhere.
+                (MESSAGE_TYPE, "UNSPECIFIED")
+                | ("cleanup.policy", "DELETE")
+                | ("queue.type", "SimpleCQ")
+                | ("order.brokers", _) => {}
+                _ => self.omit("topic", &name, &format!("the attribute {key}={value}")),
+            }
+        }
+        let known = self.topics.entry(name.clone());
+        let known = known.or_insert_with(|| topic.clone());
+        known.read_queue_nums = known.read_queue_nums.max(topic.read_queue_nums);
+        known.write_queue_nums = known.write_queue_nums.max(topic.write_queue_nums);
+        known.perm |= topic.perm;
+        known.order |= topic.order;
+        if known.attributes != topic.attributes {
+            known.attributes.clear();
+            self.omit(
+                "topic",
+                &name,
+                "the message type, which differs between brokers",
+            );
+        }
+    }
+
+    fn add_group(&mut self, name: String, mut group: Group) {
+        group.group_name.clone_from(&name);
+        for (key, value) in &group.attributes {
+            self.omit("group", &name, &format!("the attribute {key}={value}"));
+        }
+        if !group.consume_broadcast_enable {
+            self.omit("group", &name, "consumeBroadcastEnable=false");
+        }
+        if group.retry_queue_nums != 1 {
+            let setting = format!("retryQueueNums={}", group.retry_queue_nums);
+            self.omit("group", &name, &setting);
+        }
+        match self.groups.entry(name.clone()) {
+            Entry::Vacant(entry) => drop(entry.insert(group)),
+            Entry::Occupied(entry) if is_same_group(entry.get(), &group) => {}
+            Entry::Occupied(_) => {
+                self.omit(
+                    "group",
+                    &name,
+                    "settings that differ from the first broker's",
+                );
+            }
+        }
+    }
+
+    async fn read_request_modes(&mut self, broker: &Broker) -> Result<(), Error> {
+        #[derive(Default, Deserialize)]
+        #[serde(default, rename_all = "camelCase")]
+        struct Body {
+            message_request_mode_map: BTreeMap<String, BTreeMap<String, Mode>>,
+        }
+        #[derive(Deserialize)]
+        struct Mode {
+            mode: String,
+        }
+
+        let body = broker.get::<Body>(GET_ALL_MESSAGE_REQUEST_MODE, &[]).await;
+        let body = unless(&[response::REQUEST_CODE_NOT_SUPPORTED], body)?;
+        for (topic, groups) in body.unwrap_or_default().message_request_mode_map {
+            for (group, _) in groups.iter().filter(|(_, it)| it.mode == "POP") {
+                self.omit("group", group, &format!("the POP mode for {topic}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn add_settings(&mut self, broker: &str, settings: BTreeMap<String, String>) {
+        let size = settings
+            .get("maxMessageSize")
+            .and_then(|it| it.parse().ok());
+        if let Some(size) = size.filter(|size: &u64| *size > MESSAGE_BYTES_MAX) {
+            let what = format!("maxMessageSize={size}; Diwan accepts up to 4 MiB");
+            self.omit("broker", broker, &what);
+        }
+        if settings.get("enableLmq").is_some_and(|it| it == "true") {
+            self.omit("broker", broker, "light message queues (enableLmq)");
+        }
+        self.settings.insert(broker.to_owned(), settings);
+    }
+
+    /// Returns whether a boolean setting is on for a broker.
+    pub(super) fn is_enabled(&self, broker: &Broker, setting: &str) -> bool {
+        let value = self
+            .settings
+            .get(&broker.name)
+            .and_then(|it| it.get(setting));
+        value.is_some_and(|value| value == "true")
+    }
+}
+
+/// Compares the settings that both RocketMQ and Diwan report.
+pub(super) fn is_same_group(one: &Group, other: &Group) -> bool {
+    let settings = |it: &Group| {
+        (
+            it.consume_enable,
+            it.consume_message_orderly,
+            it.retry_max_times,
+        )
+    };
+    settings(one) == settings(other)
+}

@@ -1,0 +1,437 @@
+//! Filters, traces, system topics and admin requests of the message queue.
+
+use std::collections::BTreeSet;
+
+use diwan_rocketmq::codes::{request as code, response};
+use diwan_rocketmq::proto::{
+    self, AckMessageEntry, AckMessageRequest, Code, FilterExpression, FilterType,
+    ReceiveMessageRequest, ReceiveMessageResponse, Received, Resource, SendMessageRequest,
+    Timestamp,
+};
+use diwan_rocketmq::{Message, Properties};
+use prost::Message as _;
+use serde_json::{Value, json};
+
+use crate::mq::{SEND, pop, pull, start_with};
+use crate::mq_groups::{send, with, with_orders};
+use crate::mq_grpc as grpc;
+use crate::support::remoting::Client;
+
+type Fields<'a> = [(&'static str, &'a str)];
+
+fn decode(mut body: &[u8]) -> Vec<Message<'_>> {
+    let mut messages = Vec::new();
+    while !body.is_empty() {
+        let length = u32::from_be_bytes(body[..4].try_into().unwrap()) as usize;
+        messages.push(Message::read(body).unwrap().0);
+        body = &body[length..];
+    }
+    messages
+}
+
+/// Sends a request that must succeed, and returns the body of its response.
+fn body(client: &mut Client, code: i32, fields: &Fields<'_>, body: &str) -> Vec<u8> {
+    let (response, body) = client.ask(code, fields, body.as_bytes());
+    assert_eq!(response.code, 0, "request {code}: {:?}", response.remark);
+    body
+}
+
+fn query(client: &mut Client, code: i32, fields: &Fields<'_>) -> Value {
+    diwan_rocketmq::json::read(&body(client, code, fields, "")).unwrap()
+}
+
+fn consume(client: &mut Client, code: i32, fields: &Fields<'_>) -> Vec<String> {
+    let body = body(client, code, fields, "");
+    let text = |message: Message<'_>| String::from_utf8_lossy(message.body).into_owned();
+    decode(&body).into_iter().map(text).collect()
+}
+
+fn subscribe(client: &mut Client, expression: &str, version: u64) {
+    let subscription = json!({
+        "topic": "orders", "subString": expression, "expressionType": "SQL92", "subVersion": version,
+    });
+    let heartbeat = json!({
+        "clientID": "c",
+        "producerDataSet": [{"groupName": "shop"}],
+        "consumerDataSet": [{"groupName": "billing", "subscriptionDataSet": [subscription]}],
+    });
+    body(client, code::HEART_BEAT, &[], &heartbeat.to_string());
+}
+
+fn waiting_pull<'a>(topic: &'a str, offset: &'a str) -> Vec<(&'static str, &'a str)> {
+    with(&pull(offset, "0"), &[("topic", topic), ("sysFlag", "2")])
+}
+
+async fn receive(
+    client: &mut grpc::Client,
+    request: &ReceiveMessageRequest,
+) -> Vec<proto::Message> {
+    let request = grpc::frame(&request.encode_to_vec());
+    let (_, responses) = grpc::stream(client, "ReceiveMessage", request).await;
+    let messages =
+        responses.into_iter().filter_map(|response| {
+            match ReceiveMessageResponse::decode(response).unwrap().content? {
+                Received::Message(message) => Some(message),
+                _ => None,
+            }
+        });
+    messages.collect()
+}
+
+#[test]
+fn sql92_filters_select_the_same_messages_on_every_consume_path() {
+    const FILTER: &str = "n BETWEEN 2 AND 3 OR n = 60";
+    let (_root, queue, mut client) = with_orders();
+    queue.until_current_version();
+    let values = (0..70).map(|n| n.to_string()).chain(["text".to_owned()]);
+    let offsets: Vec<String> = values
+        .map(|n| {
+            send(
+                &mut client,
+                &[("i", &format!("n\u{1}{n}\u{2}"))],
+                n.as_bytes(),
+            )
+        })
+        .collect();
+    let expected = ["2", "3", "60"];
+
+    let sql = with(&pull("0", "0"), &[("expressionType", "SQL92")]);
+    let (unknown, _) = client.ask(code::PULL_MESSAGE, &sql, b"");
+    assert_eq!(unknown.code, response::SUBSCRIPTION_NOT_EXIST);
+    let enclosed = with(&sql, &[("subscription", FILTER)]);
+    assert_eq!(
+        consume(&mut client, code::LITE_PULL_MESSAGE, &enclosed),
+        expected
+    );
+    let (_, metrics) = queue.node.http("GET /metrics", "");
+    assert!(metrics.contains("diwan_mq_filter_errors_total 1\n"));
+    let (end, _) = client.ask(
+        code::PULL_MESSAGE,
+        &with(&enclosed, &[("queueOffset", "61")]),
+        b"",
+    );
+    assert_eq!(end.fields.get("nextBeginOffset"), Some("71"));
+
+    subscribe(&mut client, "FALSE", 1);
+    let newer = with(&sql, &[("subVersion", "2")]);
+    let (outdated, _) = client.ask(code::PULL_MESSAGE, &newer, b"");
+    assert_eq!(outdated.code, response::SUBSCRIPTION_NOT_LATEST);
+    subscribe(&mut client, FILTER, 2);
+    assert_eq!(consume(&mut client, code::PULL_MESSAGE, &newer), expected);
+
+    let back = [
+        ("group", "billing"),
+        ("offset", &offsets[3]),
+        ("delayLevel", "1"),
+    ];
+    body(&mut client, code::CONSUMER_SEND_MSG_BACK, &back, "");
+
+    let filtered = [("expType", "SQL92"), ("exp", FILTER), ("maxMsgNums", "32")];
+    let filtered = with(&pop("200"), &filtered);
+    // The second pop waits for the redelivery of the unacknowledged messages.
+    for _ in 0..2 {
+        assert_eq!(consume(&mut client, code::POP_MESSAGE, &filtered), expected);
+    }
+    let retries = waiting_pull("%RETRY%billing", "0");
+    assert_eq!(consume(&mut client, code::PULL_MESSAGE, &retries), ["3"]);
+
+    let request = grpc::receive("receiving", "orders", 30_000);
+    let mut request = ReceiveMessageRequest::decode(&*request).unwrap();
+    request.long_polling_timeout = Some(proto::Duration::of_ms(15_000));
+    request.filter_expression = Some(FilterExpression {
+        r#type: FilterType::Sql.into(),
+        expression: FILTER.to_owned(),
+    });
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let mut client = grpc::connect(&queue.grpc).await;
+        for n in expected {
+            assert_eq!(receive(&mut client, &request).await[0].body, n);
+        }
+    });
+}
+
+#[test]
+fn system_topics_follow_the_configured_names_and_are_listed_once_they_are_used() {
+    let root = tempfile::tempdir().unwrap();
+    let settings = "cluster = 'east'\nbroker_name = 'east-a'\ncreate_topics = false";
+    let queue = start_with(root.path(), settings);
+    let mut client = queue.connect();
+    let system = query(&mut client, code::GET_SYSTEM_TOPIC_LIST_FROM_BROKER, &[]);
+    for topic in ["east", "east-a", "east_REPLY_TOPIC", "RMQ_SYS_TRACE_TOPIC"] {
+        let route = query(
+            &mut client,
+            code::GET_ROUTEINFO_BY_TOPIC,
+            &[("topic", topic)],
+        );
+        assert_eq!(route["brokerDatas"][0]["cluster"], "east");
+        assert_eq!(route["brokerDatas"][0]["brokerName"], "east-a");
+        assert!(
+            system["topicList"]
+                .as_array()
+                .unwrap()
+                .contains(&topic.into())
+        );
+    }
+    let listed = |query: &str| {
+        let (_, list) = queue.node.http(&format!("GET /mq/v1/topics?{query}"), "");
+        serde_json::from_str::<Value>(&list).unwrap()["topics"]
+            .as_array()
+            .unwrap()
+            .len()
+    };
+    assert_eq!(listed(""), 0);
+
+    // A trace message has the IDs of all messages that it describes as its keys.
+    let ids: Vec<String> = (0..500).map(|number| format!("id{number}")).collect();
+    let keys = format!("KEYS\u{1}{}\u{2}", ids.join(" "));
+    let trace = with(&SEND, &[("b", "RMQ_SYS_TRACE_TOPIC"), ("i", &keys)]);
+    let (sent, _) = client.ask(code::SEND_MESSAGE_V2, &trace, b"Pub");
+    assert_eq!(sent.fields.get("TRACE_ON"), Some("true"));
+    let by_key = [("topic", "RMQ_SYS_TRACE_TOPIC"), ("key", "id499")];
+    let found = body(&mut client, code::QUERY_MESSAGE, &by_key, "");
+    let region = Properties::find(decode(&found)[0].properties, "MSG_REGION");
+    assert_eq!(region, Some("DefaultRegion"));
+    assert_eq!(["", "system=true", "system=false"].map(listed), [1, 1, 0]);
+}
+
+#[test]
+fn custom_delay_levels_apply_to_sends_and_retries_and_dead_letters_are_readable() {
+    let root = tempfile::tempdir().unwrap();
+    let queue = start_with(root.path(), "delay_levels = '1h 1s 0s'");
+    queue.until_current_version();
+    let mut client = queue.connect();
+    subscribe(&mut client, "TRUE", 0);
+    let sent_ms = jiff::Timestamp::now().as_millisecond();
+    send(&mut client, &[("i", "DELAY\u{1}1\u{2}")], b"in an hour");
+    send(&mut client, &[("i", "DELAY\u{1}2\u{2}")], b"in a second");
+    let found = body(
+        &mut client,
+        code::PULL_MESSAGE,
+        &waiting_pull("orders", "0"),
+        "",
+    );
+    let message = &decode(&found)[0];
+    assert_eq!(message.body, b"in a second");
+    assert_eq!(Properties::find(message.properties, "DELAY"), Some("2"));
+    assert!(
+        message.stored_ms >= sent_ms + 900,
+        "the store time is the due time"
+    );
+
+    let offset = message.physical_offset.to_string();
+    for (level, topic) in [("0", "%RETRY%billing"), ("-1", "%DLQ%billing")] {
+        let back = [
+            ("group", "billing"),
+            ("offset", &offset),
+            ("delayLevel", level),
+        ];
+        body(&mut client, code::CONSUMER_SEND_MSG_BACK, &back, "");
+        let immediately = with(&pull("0", "0"), &[("topic", topic)]);
+        assert_eq!(
+            consume(&mut client, code::PULL_MESSAGE, &immediately),
+            ["in a second"]
+        );
+    }
+}
+
+#[test]
+fn a_send_with_an_older_route_is_stored_in_a_readable_queue() {
+    let (_root, queue, mut client) = with_orders();
+    queue.until_current_version();
+    for (read, write, requested, expected) in [
+        ("8", "2", "5", Ok("5")),
+        ("2", "2", "5", Ok("1")),
+        // Producers retry this error on another broker.
+        ("2", "0", "1", Err(response::NO_PERMISSION)),
+    ] {
+        let topic = [
+            ("topic", "orders"),
+            ("readQueueNums", read),
+            ("writeQueueNums", write),
+        ];
+        body(&mut client, code::UPDATE_AND_CREATE_TOPIC, &topic, "");
+        let fields = with(&SEND, &[("e", requested), ("i", "")]);
+        let (sent, _) = client.ask(code::SEND_MESSAGE_V2, &fields, b"order");
+        assert_eq!(sent.fields.get("queueId").ok_or(sent.code), expected);
+    }
+}
+
+#[test]
+fn a_grpc_namespace_selects_the_prefixed_topic_only_if_it_exists() {
+    let (_root, queue, mut remoting) = with_orders();
+    queue.mq(&["topic", "create", "dev%orders", "--queues", "1"]);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    for (namespace, topic, group) in [
+        ("dev", "dev%orders", "dev%billing"),
+        ("test", "orders", "billing"),
+    ] {
+        let resource = |name: &str| {
+            Some(Resource {
+                resource_namespace: namespace.to_owned(),
+                name: name.to_owned(),
+            })
+        };
+        let mut message = grpc::message("", namespace, b"order".to_vec());
+        let due = Some(Timestamp::of_ms(1_000));
+        message.topic = resource("orders");
+        message
+            .system_properties
+            .as_mut()
+            .unwrap()
+            .delivery_timestamp = due;
+        let mut request = ReceiveMessageRequest::decode(&*grpc::receive("", "", 30_000)).unwrap();
+        request.group = resource("billing");
+        request.message_queue.as_mut().unwrap().topic = resource("orders");
+        runtime.block_on(async {
+            let (mut client, ok) = (grpc::connect(&queue.grpc).await, (0, Code::Ok.into()));
+            let messages = vec![message];
+            let send = grpc::frame(&SendMessageRequest { messages }.encode_to_vec());
+            assert_eq!(grpc::call(&mut client, "SendMessage", send).await, ok);
+            let received = receive(&mut client, &request).await.remove(0);
+            let system = received.system_properties.unwrap();
+            assert_eq!(received.topic, resource("orders"));
+            assert_eq!(system.delivery_timestamp, due);
+            let ack = AckMessageRequest {
+                group: resource("billing"),
+                topic: received.topic,
+                entries: vec![AckMessageEntry {
+                    message_id: system.message_id,
+                    receipt_handle: system.receipt_handle.unwrap(),
+                }],
+            };
+            let ack = grpc::frame(&ack.encode_to_vec());
+            assert_eq!(grpc::call(&mut client, "AckMessage", ack).await, ok);
+        });
+        let groups = query(
+            &mut remoting,
+            code::QUERY_TOPIC_CONSUME_BY_WHO,
+            &[("topic", topic)],
+        );
+        assert_eq!(groups["groupList"], json!([group]));
+    }
+}
+
+#[test]
+fn admin_requests_report_real_figures_and_changes_are_audited() {
+    let (_root, queue, mut client) = with_orders();
+    let client = &mut client;
+    let topics = |names: [&str; 2]| {
+        let topic = |name| json!({"topicName": name, "readQueueNums": 1, "writeQueueNums": 1});
+        json!({"topicConfigList": names.map(topic)}).to_string()
+    };
+    body(
+        client,
+        code::UPDATE_AND_CREATE_TOPIC_LIST,
+        &[],
+        &topics(["a", "b"]),
+    );
+    let invalid = topics(["c", "d d"]);
+    let (rejected, _) = client.ask(code::UPDATE_AND_CREATE_TOPIC_LIST, &[], invalid.as_bytes());
+    assert_eq!(rejected.code, response::INVALID_PARAMETER);
+    let all = query(client, code::GET_ALL_TOPIC_CONFIG, &[]);
+    let names: BTreeSet<_> = all["topicConfigTable"]
+        .as_object()
+        .unwrap()
+        .keys()
+        .cloned()
+        .collect();
+    assert!(names.contains("b") && !names.contains("c"));
+
+    subscribe(client, "n > 0", 1);
+    for n in ["0", "1", "2"] {
+        send(client, &[("i", &format!("n\u{1}{n}\u{2}"))], b"12345");
+    }
+    assert_eq!(
+        consume(client, code::PULL_MESSAGE, &pull("0", "0")).len(),
+        2
+    );
+    let commit = with(&pull("0", "0"), &[("commitOffset", "1")]);
+    body(client, code::UPDATE_CONSUMER_OFFSET, &commit, "");
+    let clone = [("srcGroup", "billing"), ("destGroup", "copy")];
+    body(client, code::CLONE_GROUP_OFFSET, &clone, "");
+
+    let subscription = [("group", "billing"), ("topic", "orders")];
+    let records = with(&pull("0", "0"), &[("index", "0"), ("count", "3")]);
+    let counter = |name, key| vec![("statsName", name), ("statsKey", key)];
+    let (runtime, stats) = (code::GET_BROKER_RUNTIME_INFO, code::VIEW_BROKER_STATS_DATA);
+    for (code, fields, pointer, expected) in [
+        (runtime, vec![], "/table/msgPutTotalTodayNow", json!("3")),
+        (runtime, vec![], "/table/msgGetTotalTodayNow", json!("2")),
+        (runtime, vec![], "/table/putMessageSizeTotal", json!("15")),
+        (
+            stats,
+            counter("TOPIC_PUT_NUMS", "orders"),
+            "/statsDay/sum",
+            json!(3),
+        ),
+        (
+            stats,
+            counter("TOPIC_PUT_SIZE", "orders"),
+            "/statsDay/avgpt",
+            json!(5.0),
+        ),
+        (
+            stats,
+            counter("GROUP_GET_SIZE", "orders@billing"),
+            "/statsDay/sum",
+            json!(10),
+        ),
+        (
+            code::GET_ALL_CONSUMER_OFFSET,
+            vec![],
+            "/offsetTable/orders@copy/0",
+            json!(1),
+        ),
+        (
+            code::GET_BROKER_CONSUME_STATS,
+            vec![],
+            "/totalDiff",
+            json!(4),
+        ),
+        (
+            code::GET_ALL_PRODUCER_INFO,
+            vec![],
+            "/data/shop/0/clientId",
+            json!("c"),
+        ),
+        (
+            code::QUERY_CONSUME_QUEUE,
+            records.clone(),
+            "/queueData/0/eval",
+            json!(false),
+        ),
+        (
+            code::QUERY_CONSUME_QUEUE,
+            records,
+            "/queueData/2/eval",
+            json!(true),
+        ),
+        (
+            code::QUERY_SUBSCRIPTION_BY_CONSUMER,
+            subscription.to_vec(),
+            "/subscriptionData/subString",
+            json!("n > 0"),
+        ),
+        (
+            code::QUERY_CONSUME_TIME_SPAN,
+            subscription.to_vec(),
+            "/consumeTimeSpanSet/1/maxTimeStamp",
+            json!(-1),
+        ),
+    ] {
+        let response = query(client, code, &fields);
+        assert_eq!(
+            response.pointer(pointer),
+            Some(&expected),
+            "{code}: {response}"
+        );
+    }
+    let settings = String::from_utf8(body(client, code::GET_BROKER_CONFIG, &[], "")).unwrap();
+    assert!(settings.contains("\nmessageDelayLevel=1s 5s 10s 30s 1m "));
+    queue
+        .node
+        .until("GET /audit?contains=RocketMQ", |(_, log)| {
+            log.contains("set topics a, b")
+                && log.contains("copy offsets of group billing to group copy")
+        });
+}

@@ -1,0 +1,374 @@
+//! Several broker groups behind the same name servers, and `diwan migrate rocketmq` between two of
+//! them. `interop/check-mq-migration` covers a real RocketMQ.
+
+use std::fs;
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use diwan::mq::{Consumer, Message, MqOptions, Producer};
+use diwan_rocketmq::codes::{request, response};
+use diwan_rocketmq::name_server::{Queues, TopicTable, code, read_brokers};
+use diwan_rocketmq::{Command, Route};
+use serde_json::Value;
+use tokio::sync::mpsc;
+
+use crate::support::remoting::Client;
+use crate::support::{Node, WAIT_TIMEOUT, diwan, free_address, said};
+
+const ACCEPT_LOOPBACK: &str = "accept_brokers = true\naccept_brokers_from = ['127.0.0.1']\n";
+
+/// A cluster of one node.
+struct Group {
+    node: Node,
+    names: String,
+    broker: String,
+}
+
+fn start(root: &Path, name: &str, settings: &str) -> Group {
+    start_at(root, &free_address(), name, settings)
+}
+
+fn start_at(root: &Path, names: &str, name: &str, settings: &str) -> Group {
+    let [broker, grpc, id] = std::array::from_fn(|_| free_address());
+    let config = root.join(format!("{id}.toml"));
+    let roles = [
+        "registry", "tx", "saga", "job", "quota", "config", "observe",
+    ];
+    let off = roles
+        .map(|role| format!("[{role}]\nenabled = false\n"))
+        .concat();
+    let text = format!(
+        "{off}[mq]\nname_server = '{names}'\nbroker = '{broker}'\ngrpc = '{grpc}'\n\
+         broker_name = '{name}'\n{settings}"
+    );
+    fs::write(&config, text).unwrap();
+    let node = Node::start_with_all(root, &id, &["--config", config.to_str().unwrap()]);
+    node.until_ready();
+    node.until("GET /mq/v1/topics", |(code, _)| *code == 200);
+    let names = names.to_owned();
+    Group {
+        node,
+        names,
+        broker,
+    }
+}
+
+fn secret_file(root: &Path, name: &str, content: &str) -> String {
+    let path = root.join(name);
+    fs::write(&path, content).unwrap();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+    path.to_str().unwrap().to_owned()
+}
+
+impl Group {
+    fn connect(&self) -> Client {
+        let stream = TcpStream::connect(&self.names).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+        Client(stream)
+    }
+
+    fn ask(&self, code: i32, fields: &[(&'static str, &str)]) -> (Command, Vec<u8>) {
+        self.connect().ask(code, fields, b"")
+    }
+
+    fn admin(&self, request: &str, body: &str) {
+        let (status, text) = self.node.http(request, body);
+        assert_eq!(status, 200, "{request}: {text}");
+    }
+
+    /// Returns each broker of a route as `NAME:QUEUES:PERM`.
+    fn route(&self, topic: &str) -> String {
+        let (_, body) = self.ask(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)]);
+        let queues = Route::read(&body).unwrap_or_default().queues.into_iter();
+        let queues = queues.map(|(name, _, write, perm)| format!("{name}:{write}:{perm}"));
+        queues.collect::<Vec<_>>().join(" ")
+    }
+
+    fn until_route(&self, topic: &str, wanted: &str) {
+        let began = Instant::now();
+        while self.route(topic) != wanted {
+            assert!(began.elapsed() < WAIT_TIMEOUT, "{}", self.route(topic));
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    fn until_counted(&self, metric: &str, reason: &str) {
+        let reason = format!("reason=\"{reason}\"");
+        self.node.until("GET /metrics", |(_, text)| {
+            let mut lines = text.lines().filter(|line| line.starts_with(metric));
+            lines.any(|line| line.contains(&reason) && !line.ends_with(" 0"))
+        });
+    }
+
+    fn until_audited(&self, entry: &str) {
+        let is_listed = |(_, log): &(u16, String)| log.contains(entry);
+        self.node.until("GET /audit?contains=RocketMQ", is_listed);
+    }
+}
+
+/// Registers a master with four queues of `orders`, and returns the response code.
+fn register(client: &mut Client, name: &str, address: &str) -> i32 {
+    let queues = Queues {
+        read: 4,
+        write: 4,
+        perm: 6,
+    };
+    let table = TopicTable {
+        topics: [("orders".to_owned(), queues)].into(),
+        ..TopicTable::default()
+    };
+    let fields = header(name, address);
+    client
+        .ask(code::REGISTER_BROKER, &fields, &table.write())
+        .0
+        .code
+}
+
+fn header<'a>(name: &'a str, address: &'a str) -> [(&'static str, &'a str); 4] {
+    [
+        ("clusterName", "old"),
+        ("brokerName", name),
+        ("brokerAddr", address),
+        ("brokerId", "0"),
+    ]
+}
+
+#[tokio::test]
+async fn two_clusters_share_the_queues_of_a_topic() {
+    let root = tempfile::tempdir().unwrap();
+    let names = [free_address(), free_address()];
+    let settings = format!("{ACCEPT_LOOPBACK}register_with = {names:?}");
+    let a = start_at(root.path(), &names[0], "a", &settings);
+    let b = start_at(root.path(), &names[1], "b", &settings);
+    for group in [&a, &b] {
+        group.admin("PUT /mq/v1/topics/orders", r#"{"queues":2}"#);
+    }
+    for group in [&a, &b] {
+        group.until_route("orders", "a:2:6 b:2:6");
+    }
+    a.until_audited(&format!("register broker b {} as ID 0", b.broker));
+
+    let producer = Producer::start("shop", MqOptions::new([&a.names]))
+        .await
+        .unwrap();
+    for number in 0..8 {
+        let message = Message::new("orders", number.to_string());
+        producer.send(message).await.unwrap();
+    }
+    for group in [&a, &b] {
+        let has_half = |(_, list): &(u16, String)| list.contains(r#""messages":4"#);
+        group.node.until("GET /mq/v1/topics", has_half);
+    }
+    let (sender, mut bodies) = mpsc::unbounded_channel();
+    let handler = move |message: diwan::mq::ReceivedMessage| {
+        sender.send(message.body[0]).unwrap();
+        async { Ok(()) }
+    };
+    let options = MqOptions::new([&b.names]);
+    let consumer = Consumer::start("billing", options, [("orders", "*")], handler);
+    let consumer = consumer.await.unwrap();
+    let mut received = std::collections::BTreeSet::new();
+    while received.len() < 8 {
+        let body = tokio::time::timeout(WAIT_TIMEOUT, bodies.recv()).await;
+        received.insert(body.unwrap().unwrap());
+    }
+    consumer.stop().await;
+
+    // A third cluster that is configured with a name in use does not register.
+    let twin = start(
+        root.path(),
+        "b",
+        &format!("register_with = ['{}']", a.names),
+    );
+    twin.until_counted("diwan_mq_registration_failures_total", "name_conflict");
+
+    b.admin("DELETE /mq/v1/topics/orders", "");
+    a.until_route("orders", "a:2:6");
+    b.admin("PUT /mq/v1/topics/bills", r#"{"queues":1}"#);
+    a.until_route("bills", "b:1:6");
+    drop(twin);
+    b.node.end("-TERM");
+    a.until_route("bills", "");
+}
+
+#[test]
+fn a_registration_cannot_take_another_brokers_name_or_delete_its_topic() {
+    let root = tempfile::tempdir().unwrap();
+    let own = start(root.path(), "own", ACCEPT_LOOPBACK);
+    own.admin("PUT /mq/v1/topics/orders", r#"{"queues":1}"#);
+    let (mut old, mut other) = (own.connect(), own.connect());
+    assert_eq!(register(&mut old, "old", "127.0.0.1:1"), response::SUCCESS);
+    for (name, address, expected) in [
+        ("old", "127.0.0.1:2", response::NO_PERMISSION),
+        ("own", "127.0.0.1:2", response::NO_PERMISSION),
+        ("new", "127.0.0.1:1", response::NO_PERMISSION),
+        ("new", &own.broker, response::NO_PERMISSION),
+        ("new", "no-port", response::INVALID_PARAMETER),
+        ("", "127.0.0.1:2", response::INVALID_PARAMETER),
+    ] {
+        assert_eq!(register(&mut other, name, address), expected, "{name}");
+    }
+    let (reply, _) = other.ask(code::REGISTER_BROKER, &header("new", "127.0.0.1:2"), b"{");
+    assert_eq!(reply.code, response::INVALID_PARAMETER);
+    let (reply, _) = other.ask(code::UNREGISTER_BROKER, &header("old", "127.0.0.1:1"), b"");
+    assert_eq!(reply.code, response::NO_PERMISSION);
+    for reason in ["name_conflict", "invalid"] {
+        own.until_counted("diwan_mq_registrations_rejected_total", reason);
+    }
+    assert_eq!(own.route("orders"), "old:4:6 own:1:6");
+    let brokers = read_brokers(&own.ask(request::GET_BROKER_CLUSTER_INFO, &[]).1).unwrap();
+    let listed = brokers.iter().find(|broker| broker.name == "old").unwrap();
+    assert_eq!(listed.addresses[&0], "127.0.0.1:1");
+    let (_, list) = own.ask(request::GET_TOPICS_BY_CLUSTER, &[("cluster", "old")]);
+    assert_eq!(list, br#"{"topicList":["orders"]}"#);
+
+    let (reply, _) = own.ask(code::WIPE_WRITE_PERM_OF_BROKER, &[("brokerName", "old")]);
+    assert_eq!(reply.fields.get("wipeTopicCount"), Some("1"));
+    assert_eq!(own.route("orders"), "old:4:4 own:1:6");
+    own.ask(code::ADD_WRITE_PERM_OF_BROKER, &[("brokerName", "old")]);
+    assert_eq!(own.route("orders"), "old:4:6 own:1:6");
+
+    let key = [("namespace", "ORDER_TOPIC_CONFIG"), ("key", "orders")];
+    own.ask(code::PUT_KV_CONFIG, &[key[0], key[1], ("value", "own:1")]);
+    let (reply, _) = own.ask(code::GET_KV_CONFIG, &key);
+    assert_eq!(reply.fields.get("value"), Some("own:1"));
+
+    // RocketMQ 4 tools do not name the cluster from which they have deleted the topic.
+    own.ask(request::DELETE_TOPIC_IN_NAMESRV, &[("topic", "orders")]);
+    assert_eq!(own.route("orders"), "own:1:6");
+    register(&mut old, "old", "127.0.0.1:1");
+    assert_eq!(own.route("orders"), "old:4:6 own:1:6");
+    drop(old);
+    own.until_route("orders", "own:1:6");
+    own.until_audited("expire broker old 127.0.0.1:1");
+}
+
+#[test]
+fn registering_is_off_by_default_and_needs_an_admin_key_or_a_listed_address() {
+    let root = tempfile::tempdir().unwrap();
+    let users = secret_file(root.path(), "users", "root s1 admin\nshop s2 send:*\n");
+    let settings = format!(
+        "users_file = '{users}'\naccept_brokers = true\naccept_brokers_from = ['127.0.0.9']"
+    );
+    let guarded = start(root.path(), "guarded", &settings);
+    let code = register(&mut guarded.connect(), "old", "127.0.0.1:1");
+    assert_eq!(code, response::NO_PERMISSION);
+    guarded.until_counted("diwan_mq_registrations_rejected_total", "unauthorized");
+    let [shop, admin] = [("shop", "s2"), ("root", "s1")].map(|(key, secret)| {
+        let file = secret_file(root.path(), key, &format!("{key} {secret}"));
+        let names = &guarded.names;
+        let settings = format!("register_with = ['{names}']\nregister_key_file = '{file}'");
+        start(root.path(), key, &settings)
+    });
+    shop.until_counted("diwan_mq_registration_failures_total", "request");
+    admin.admin("PUT /mq/v1/topics/orders", r#"{"queues":1}"#);
+    guarded.until_route("orders", "root:1:6");
+
+    let code = register(&mut admin.connect(), "old", "127.0.0.1:1");
+    assert_eq!(code, response::ILLEGAL_OPERATION);
+    admin.until_counted("diwan_mq_registrations_rejected_total", "disabled");
+}
+
+/// RocketMQ 4 clients move a pending send to another broker only after a reset.
+#[test]
+fn a_killed_node_resets_its_connections_and_a_running_one_closes_them_in_order() {
+    let root = tempfile::tempdir().unwrap();
+    let own = start(root.path(), "own", "");
+    let [mut closed, mut reset] = [own.connect(), own.connect()];
+    // The second response proves that the node has finished setting up the connection.
+    for _ in 0..2 {
+        closed.ask(request::GET_BROKER_CLUSTER_INFO, &[], b"");
+        reset.ask(request::GET_BROKER_CLUSTER_INFO, &[], b"");
+    }
+    closed.0.write_all(&[0xff; 8]).unwrap();
+    assert_eq!(closed.0.read(&mut [0]).unwrap(), 0);
+    own.node.end("-KILL");
+    let error = reset.0.read(&mut [0]).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::ConnectionReset);
+}
+
+#[test]
+fn invalid_settings_are_rejected_at_startup() {
+    let root = tempfile::tempdir().unwrap();
+    let config = root.path().join("diwan.toml");
+    for (setting, expected) in [
+        ("accept_brokers = true", "mq.accept_brokers_from"),
+        ("accept_brokers_from = ['host']", "not an IP address"),
+        ("register_with = ['127.0.0.1:1;127.0.0.1:2']", "HOST:PORT"),
+        ("broker_name = 'two words'", "mq.broker_name"),
+        ("cluster = ''", "mq.cluster"),
+    ] {
+        fs::write(&config, format!("[mq]\n{setting}")).unwrap();
+        let mut server = diwan();
+        server.current_dir(root.path()).args(["server", "--config"]);
+        let (code, _, error) = said(server.arg(&config).output().unwrap());
+        assert!(code != 0 && error.contains(expected), "{setting}: {error}");
+    }
+}
+
+#[test]
+fn a_migration_copies_metadata_once_and_reports_what_is_left() {
+    let root = tempfile::tempdir().unwrap();
+    let old = start(root.path(), "old", "drain = true");
+    let new = start(root.path(), "new", "");
+    old.admin(
+        "PUT /mq/v1/topics/orders",
+        r#"{"queues":1,"durability":"quorum"}"#,
+    );
+    old.until_route("orders", "old:1:4");
+    for body in [b"1", b"2", b"3"] {
+        let fields = [("b", "orders"), ("e", "0")];
+        let (reply, _) = old.connect().ask(request::SEND_MESSAGE_V2, &fields, body);
+        assert_eq!(reply.code, response::SUCCESS);
+    }
+    let queue = [
+        ("consumerGroup", "billing"),
+        ("topic", "orders"),
+        ("queueId", "0"),
+    ];
+    let commit = |offset| {
+        let fields = [queue[0], queue[1], queue[2], ("commitOffset", offset)];
+        old.ask(request::UPDATE_CONSUMER_OFFSET, &fields);
+    };
+    commit("1");
+    let migrate = |more: &[&str]| {
+        let sides = [
+            "migrate", "rocketmq", "--from", &old.names, "--to", &new.names,
+        ];
+        let (code, out, error) = said(diwan().args(sides).args(more).output().unwrap());
+        (code, out + &error)
+    };
+    let acl = "accounts:\n- {accessKey: shop, secretKey: s, topicPerms: [orders=SUB]}";
+    let (acl, users) = (
+        secret_file(root.path(), "acl", acl),
+        root.path().join("users"),
+    );
+    let keys = ["--acl-file", &acl, "--users-file", users.to_str().unwrap()];
+
+    let (_, out) = migrate(&[&keys[..], &["--dry-run"]].concat());
+    assert!(out.ends_with("would make 4 changes.\n"), "{out}");
+    assert!(new.route("orders").is_empty() && !users.exists());
+    let (code, out) = migrate(&keys);
+    assert!(code == 0 && out.contains("Made 4 changes"), "{out}");
+    assert!(out.contains("left out: the attribute durability"), "{out}");
+    assert_eq!(new.route("orders"), "new:1:6");
+    let line = "shop s consume:orders send:RMQ_SYS_TRACE_TOPIC\n";
+    assert_eq!(fs::read_to_string(&users).unwrap(), line);
+    let (_, progress) = new.ask(request::GET_CONSUME_STATS, &queue[..1]);
+    assert!(String::from_utf8_lossy(&progress).contains(r#""consumerOffset":0"#));
+    assert!(migrate(&keys).1.contains("Made 0 changes"));
+    new.admin("PUT /mq/v1/topics/orders", r#"{"perm":4}"#);
+    let (code, out) = migrate(&[]);
+    assert!(code == 1 && out.contains("changed on the target"), "{out}");
+    assert_eq!(migrate(&["--overwrite"]).0, 0);
+
+    let (code, out) = migrate(&["--status", "--json"]);
+    let status: Value = serde_json::from_str(&out).unwrap();
+    assert_eq!((code, &status["backlog"]), (1, &2.into()), "{out}");
+    commit("3");
+    let (code, out) = migrate(&["--status"]);
+    assert!(code == 0 && out.contains("drained"), "{out}");
+}

@@ -1,0 +1,322 @@
+//! The queue's segments in a cluster, in backups and in object storage.
+
+use std::fs;
+use std::io::{self, Read as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use diwan_objects::Bucket;
+use diwan_rocketmq::Message;
+use diwan_rocketmq::codes::{request as code, response};
+
+use crate::mq::{SEND, pop, pull};
+use crate::mq_groups::with;
+use crate::support::remoting::Client;
+use crate::support::{diwan, diwan_with_small_segments, said, send_signal};
+use crate::whole_node::{Server, WAIT_TIMEOUT, free_host};
+
+/// Messages of this size fill a segment of 16 MiB after 32 sends.
+const BODY_BYTES: usize = 512 << 10;
+
+fn start(root: &Path, host: &str, settings: &[(&str, &str)], more: &[&str]) -> Server {
+    let mut program = diwan_with_small_segments();
+    program.envs(settings.iter().copied());
+    start_program(program, root, host, more)
+}
+
+fn start_program(program: Command, root: &Path, host: &str, more: &[&str]) -> Server {
+    let off = [
+        "registry", "tx", "saga", "job", "quota", "observe", "config", "db",
+    ];
+    let off = off.map(|role| format!("--no-{role}"));
+    let arguments = off.iter().map(String::as_str).chain(more.iter().copied());
+    Server::start_by(program, &root.join(host), host, &Vec::from_iter(arguments))
+}
+
+fn connect(node: &Server) -> Client {
+    node.until("GET /mq/v1/topics", "");
+    let stream = TcpStream::connect((&*node.host, 10911)).unwrap();
+    stream.set_read_timeout(Some(3 * WAIT_TIMEOUT)).unwrap();
+    Client(stream)
+}
+
+/// Repeats a request until it succeeds, and returns the body of the response.
+fn until_done(
+    client: &mut Client,
+    code: i32,
+    fields: &[(&'static str, &str)],
+    body: &[u8],
+) -> Vec<u8> {
+    let started = Instant::now();
+    loop {
+        let (response, body) = client.ask(code, fields, body);
+        if response.code == response::SUCCESS {
+            return body;
+        }
+        assert!(started.elapsed() < WAIT_TIMEOUT, "{:?}", response.remark);
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// Sends one message per number. The unique ID keeps a repeated send from being stored twice.
+fn send(node: &Server, numbers: std::ops::Range<u8>) {
+    let mut client = connect(node);
+    for number in numbers {
+        let properties = format!("UNIQ_KEY\u{1}{number:032X}\u{2}KEYS\u{1}key{number}\u{2}");
+        let (fields, body) = (with(&SEND, &[("i", &properties)]), vec![number; BODY_BYTES]);
+        until_done(&mut client, code::SEND_MESSAGE_V2, &fields, &body);
+    }
+}
+
+fn assert_has(node: &Server, count: u8) {
+    let mut client = connect(node);
+    for number in 0..count {
+        let offset = number.to_string();
+        let body = until_done(&mut client, code::PULL_MESSAGE, &pull(&offset, "0"), b"");
+        let (message, _) = Message::read(&body).unwrap();
+        assert!(message.body == vec![number; BODY_BYTES], "message {number}");
+    }
+    let found = node.get("/mq/v1/messages?key=key3&body_bytes_max=1");
+    assert_eq!(found["messages"][0]["offset"], 3, "{found}");
+}
+
+fn metric(metrics: &str, name: &str) -> f64 {
+    let value = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value.map_or(f64::NAN, |value| value.parse().unwrap())
+}
+
+fn until_metric(node: &Server, name: &str, is_wanted: impl Fn(f64) -> bool) {
+    // A request to a store that does not respond fails only after its retries.
+    let started = Instant::now();
+    while !is_wanted(metric(&node.until("GET /metrics", ""), name)) {
+        assert!(
+            started.elapsed() < 6 * WAIT_TIMEOUT,
+            "{name}: {}",
+            node.logged()
+        );
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn files(node: &Server) -> Vec<PathBuf> {
+    let entries = fs::read_dir(node.data.join("groups/mq/attached"));
+    let paths = entries.into_iter().flatten().map(|it| it.unwrap().path());
+    let mut files: Vec<_> = paths
+        .filter(|it| it.extension().is_some_and(|it| it == "seg"))
+        .collect();
+    files.sort();
+    files
+}
+
+/// Starts two of three members, and sends 80 messages. Returns the members, and a function that
+/// starts the third, which can no longer catch up from the log.
+fn cluster_with_segments<'a>(
+    root: &'a Path,
+    settings: &'a [(&str, &str)],
+) -> ([Server; 2], impl Fn() -> Server + 'a) {
+    let hosts = [free_host(), free_host(), free_host()];
+    let peers = hosts.clone().map(|host| host + ":8701").join(",");
+    let member = move |nth: usize| start(root, &hosts[nth], settings, &["--peers", &peers]);
+    // The log gets its newest version only while all members are running.
+    let [first, second, mut third] = [0, 1, 2].map(&member);
+    third.until_upgraded();
+    third.kill();
+    send(&first, 0..80);
+    for node in [&first, &second] {
+        node.until_json("/raft/mq", |log| log["compacted"].as_u64() > Some(30));
+    }
+    ([first, second], move || member(2))
+}
+
+fn restore(root: &Path, backup: &str, settings: &[(&str, &str)]) -> Server {
+    let host = free_host();
+    let mut restore = diwan();
+    restore.args([
+        "restore",
+        backup,
+        "--node",
+        &format!("{host}:8701"),
+        "--data",
+    ]);
+    let (code, _, error) = said(restore.arg(root.join(&host)).output().unwrap());
+    assert_eq!(code, 0, "{error}");
+    let node = start(root, &host, settings, &[]);
+    node.until("GET /readyz", "");
+    node
+}
+
+#[test]
+fn a_late_member_and_a_backup_receive_the_sealed_messages() {
+    let root = tempfile::tempdir().unwrap();
+    let (others, start_third) = cluster_with_segments(root.path(), &[]);
+    let third = start_third();
+    third.until_json("/raft/mq", |log| log["applied"].as_u64() > Some(80));
+    assert_has(&third, 80);
+    let backup = root.path().join("backup").display().to_string();
+    third.done(&["backup", &backup]);
+    drop((others, third));
+
+    let mut restored = restore(root.path(), &backup, &[]);
+    assert_has(&restored, 80);
+    let (mut client, from_first) = (connect(&restored), with(&pop("60000"), &[("queueId", "0")]));
+    for number in 0..3 {
+        let body = until_done(&mut client, code::POP_MESSAGE, &from_first, b"");
+        assert_eq!(Message::read(&body).unwrap().0.queue_offset, number);
+    }
+
+    restored.kill();
+    let (oldest, intact) = (
+        &files(&restored)[0],
+        fs::read(&files(&restored)[0]).unwrap(),
+    );
+    fs::remove_file(oldest).unwrap();
+    let restored = start(root.path(), &restored.host, &[], &[]);
+    let mut client = connect(&restored);
+    restored.until("GET /readyz", "");
+    let (failed, _) = client.ask(code::PULL_MESSAGE, &pull("0", "0"), b"");
+    assert_eq!(failed.code, response::SYSTEM_ERROR, "{:?}", failed.remark);
+    until_metric(
+        &restored,
+        r#"diwan_mq_segment_errors_total{kind="missing"}"#,
+        |it| it > 0.0,
+    );
+    fs::write(oldest, intact).unwrap();
+    assert_has(&restored, 4);
+}
+
+#[test]
+#[ignore = "needs RELEASED_DIWAN"]
+fn the_log_of_the_last_release_is_sealed_after_an_upgrade() {
+    let (root, host) = (tempfile::tempdir().unwrap(), free_host());
+    let released = Command::new(std::env::var("RELEASED_DIWAN").unwrap());
+    let mut node = start_program(released, root.path(), &host, &[]);
+    send(&node, 0..250);
+    node.kill();
+
+    let mut node = start(root.path(), &host, &[], &[]);
+    node.until_json("/raft/mq", |log| log["compacted"].as_u64() > Some(200));
+    assert!(files(&node).len() >= 2);
+    assert_has(&node, 250);
+    node.kill();
+    assert_has(&start(root.path(), &host, &[], &[]), 250);
+}
+
+#[test]
+#[ignore = "needs an S3 server"]
+fn segments_move_to_the_tier_and_sends_continue_while_it_is_down() {
+    let root = tempfile::tempdir().unwrap();
+    let variable = |name| std::env::var(name).unwrap();
+    let (bucket, store) = (variable("S3_BUCKET"), variable("S3_PID").parse().unwrap());
+    let tier = format!("s3://{bucket}/queue");
+    let settings = [
+        ("DIWAN__MQ__TIER", &*tier),
+        ("DIWAN__MQ__TIER_LOCAL_MB", "0"),
+    ];
+    let (nodes, start_third) = cluster_with_segments(root.path(), &settings);
+    for node in &nodes {
+        until_metric(node, "diwan_mq_tiered_bytes", |bytes| {
+            bytes > f64::from(30 << 20)
+        });
+        until_metric(node, "diwan_mq_segment_bytes", |bytes| bytes == 0.0);
+    }
+    let third = start_third();
+    third.until_json("/raft/mq", |log| log["applied"].as_u64() > Some(80));
+    assert_has(&third, 80);
+    assert_eq!(
+        files(&third),
+        [] as [PathBuf; 0],
+        "a new member does not copy tiered segments"
+    );
+
+    send_signal(store, "-STOP");
+    send(&third, 80..150);
+    let leader = third.get("/raft/mq")["leader"].as_str().unwrap().to_owned();
+    let all = [&nodes[0], &nodes[1], &third];
+    let leader = all.iter().find(|node| node.name() == leader).unwrap();
+    until_metric(leader, "diwan_mq_tier_failing", |it| it == 1.0);
+    assert!(all.iter().all(|node| files(node).len() >= 2));
+    send_signal(store, "-CONT");
+    for node in all {
+        until_metric(node, "diwan_mq_segment_bytes", |bytes| bytes == 0.0);
+        until_metric(node, "diwan_mq_tier_failing", |it| it == 0.0);
+    }
+    assert_has(leader, 150);
+
+    let backup = format!("s3://{bucket}/backups/monday");
+    third.done(&["backup", &backup]);
+    drop((nodes, third));
+    let restored = restore(root.path(), &backup, &settings);
+    assert_has(&restored, 150);
+    let objects = Bucket::open(tier.parse().unwrap()).unwrap();
+    assert!(objects.list("mq").unwrap().len() >= 4);
+    restored.until("DELETE /mq/v1/topics/orders", "");
+    until_metric(&restored, "diwan_mq_tiered_bytes", |bytes| bytes == 0.0);
+    assert_eq!(objects.list("mq").unwrap(), [] as [String; 0]);
+}
+
+/// Starts a relay to the S3 server that stalls each connection after `bytes` have passed to the
+/// server, or from it. Returns its URL, and a channel that receives the stalled connections.
+fn stalling_relay(is_upload: bool, bytes: u64) -> (String, mpsc::Receiver<TcpStream>) {
+    let server = std::env::var("AWS_ENDPOINT")
+        .unwrap()
+        .replace("http://", "");
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let (stall, stalled) = mpsc::channel();
+    thread::spawn(move || {
+        for node in listener.incoming().flatten() {
+            let server = TcpStream::connect(&server).unwrap();
+            for (from, to, is_limited) in
+                [(&node, &server, is_upload), (&server, &node, !is_upload)]
+            {
+                let (from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+                let (limit, stall) = (if is_limited { bytes } else { u64::MAX }, stall.clone());
+                thread::spawn(move || match io::copy(&mut from.take(limit), &mut to) {
+                    Ok(copied) if copied == limit => drop(stall.send(to)),
+                    _ => drop(to.shutdown(Shutdown::Both)),
+                });
+            }
+        }
+    });
+    (url, stalled)
+}
+
+#[test]
+#[ignore = "needs an S3 server"]
+fn a_kill_during_an_upload_or_its_verification_loses_nothing() {
+    let (root, host) = (tempfile::tempdir().unwrap(), free_host());
+    let tier = format!("s3://{}/stalled", std::env::var("S3_BUCKET").unwrap());
+    let start = |endpoint: &str| {
+        let settings = [
+            ("DIWAN__MQ__TIER", &*tier),
+            ("DIWAN__MQ__TIER_LOCAL_MB", "0"),
+            ("AWS_ENDPOINT", endpoint),
+        ];
+        start(root.path(), &host, &settings, &[])
+    };
+    for is_upload in [true, false] {
+        let (endpoint, stalled) = stalling_relay(is_upload, 1 << 20);
+        let mut node = start(&endpoint);
+        if is_upload {
+            node.until_upgraded();
+            send(&node, 0..80);
+        }
+        let _connection = stalled.recv_timeout(6 * WAIT_TIMEOUT).unwrap();
+        let metrics = node.until("GET /metrics", "");
+        assert_eq!(metric(&metrics, "diwan_mq_tiered_bytes"), 0.0);
+        node.kill();
+        assert!(!files(&node).is_empty());
+    }
+    let node = start(&std::env::var("AWS_ENDPOINT").unwrap());
+    until_metric(&node, "diwan_mq_tiered_bytes", |bytes| {
+        bytes > f64::from(30 << 20)
+    });
+    until_metric(&node, "diwan_mq_segment_bytes", |bytes| bytes == 0.0);
+    assert_has(&node, 80);
+}

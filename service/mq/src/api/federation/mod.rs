@@ -1,0 +1,178 @@
+//! Several broker groups behind the same name servers.
+//!
+//! [`registrar`] registers this node with external name servers. [`directory`] holds the brokers
+//! that have registered with this node's name server. Neither is replicated: as in RocketMQ, every
+//! broker registers with every name server.
+
+mod connection;
+pub(super) mod directory;
+mod registrar;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use diwan_auth::AllowList;
+use tokio::task::JoinHandle;
+
+use super::Messages;
+use directory::{Directory, RegistrationError};
+
+/// Interval between checks for brokers that have disconnected or expired.
+const EXPIRE_EVERY: Duration = Duration::from_secs(1);
+/// Minimum interval between audit entries for rejected registrations. All of them are counted.
+const AUDIT_REJECTION_EVERY: Duration = Duration::from_secs(1);
+
+/// Settings and state for registering with external name servers, and for accepting the
+/// registrations of other brokers. All logs of a node share the state.
+#[derive(Clone, Default)]
+pub struct Federation {
+    /// External name servers, as `host:port`.
+    pub(crate) register_with: Vec<String>,
+    /// Access key and secret that sign this node's registrations.
+    pub(crate) access_key: Option<(String, String)>,
+    pub(crate) accepts_brokers: bool,
+    /// Networks from which brokers may register without an access key.
+    pub(crate) accept_from: AllowList,
+    /// Whether routes omit the write permission of this cluster's queues.
+    pub(crate) is_draining: bool,
+    pub(crate) shared: Arc<Shared>,
+}
+
+#[derive(Default)]
+pub(crate) struct Shared {
+    directory: Mutex<Directory>,
+    /// Broker names whose write permission an operator has removed from this node's routes.
+    read_only: Mutex<BTreeSet<String>>,
+    /// Pairs of a log number and a name server whose last registration has succeeded.
+    registered: Mutex<BTreeSet<(u16, String)>>,
+    /// Rejected requests of other brokers, in the order of [`RegistrationError::REASONS`].
+    rejected: [AtomicU64; RegistrationError::REASONS.len()],
+    rejection_audited: Mutex<Option<Instant>>,
+    failures: AtomicU64,
+    name_conflicts: AtomicU64,
+    tasks: Mutex<Vec<JoinHandle<()>>>,
+}
+
+impl fmt::Debug for Federation {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Federation")
+            .field("register_with", &self.register_with)
+            .field("accepts_brokers", &self.accepts_brokers)
+            .finish_non_exhaustive()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Federation {
+    /// Returns whether clients may get this cluster's routes from the name servers of other broker
+    /// groups, or the other way round.
+    pub(super) fn is_enabled(&self) -> bool {
+        self.accepts_brokers || !self.register_with.is_empty()
+    }
+
+    pub(super) fn directory(&self) -> MutexGuard<'_, Directory> {
+        lock(&self.shared.directory)
+    }
+
+    /// Returns the broker names for which this node's routes have no write permission.
+    pub(super) fn read_only(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        lock(&self.shared.read_only)
+    }
+
+    /// Counts a rejected request, and returns whether it should also be audited.
+    pub(super) fn count_rejection(&self, error: &RegistrationError) -> bool {
+        self.shared.rejected[error.reason()].fetch_add(1, Relaxed);
+        let mut audited = lock(&self.shared.rejection_audited);
+        let is_due = audited.is_none_or(|at| at.elapsed() >= AUDIT_REJECTION_EVERY);
+        if is_due {
+            *audited = Some(Instant::now());
+        }
+        is_due
+    }
+
+    /// Returns the number of rejected requests of other brokers, by reason.
+    pub(crate) fn rejections(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        let counts = self.shared.rejected.iter().map(|count| count.load(Relaxed));
+        RegistrationError::REASONS.into_iter().zip(counts)
+    }
+
+    /// Returns the number of this node's failed registrations, by reason.
+    pub(crate) fn failures(&self) -> [(&'static str, u64); 2] {
+        [
+            ("request", self.shared.failures.load(Relaxed)),
+            ("name_conflict", self.shared.name_conflicts.load(Relaxed)),
+        ]
+    }
+
+    /// Returns the number of broker addresses that are registered with this node.
+    pub(crate) fn broker_count(&self) -> usize {
+        self.directory().member_count()
+    }
+
+    /// Returns the number of external name servers that have accepted all `logs` logs.
+    pub(crate) fn joined_count(&self, logs: usize) -> usize {
+        let registered = lock(&self.shared.registered);
+        let count = |address: &String| registered.iter().filter(|(_, at)| at == address).count();
+        let name_servers = self.register_with.iter();
+        name_servers.filter(|at| count(at) == logs).count()
+    }
+
+    /// Stops registering. This closes the connections, on which a name server removes this node's
+    /// address. An explicit request is not sent, because RocketMQ 4 would apply it to the broker
+    /// ID, which another node may have by then.
+    pub(crate) async fn leave(&self) {
+        let tasks = std::mem::take(&mut *lock(&self.shared.tasks));
+        for task in tasks {
+            task.abort();
+            // The only possible result is the cancellation.
+            let _ = task.await;
+        }
+    }
+}
+
+impl Messages {
+    pub(crate) fn federation(&self) -> &Federation {
+        &self.settings().federation
+    }
+
+    /// Starts this log's registration with the external name servers. The first log also removes
+    /// expired brokers.
+    pub(crate) fn federate(&self) {
+        let federation = self.federation();
+        let mut tasks = lock(&federation.shared.tasks);
+        for address in &federation.register_with {
+            tasks.push(tokio::spawn(registrar::run(self.clone(), address.clone())));
+        }
+        if federation.accepts_brokers && self.settings().number == 0 {
+            let messages = self.clone();
+            tasks.push(tokio::spawn(async move {
+                loop {
+                    tokio::time::sleep(EXPIRE_EVERY).await;
+                    messages.expire_brokers();
+                }
+            }));
+        }
+    }
+
+    /// Removes the brokers that have disconnected or have stopped registering.
+    pub(super) fn expire_brokers(&self) {
+        let removed = self.federation().directory().expire(Instant::now());
+        for (peer, broker) in removed {
+            tracing::info!(broker, "removed a broker that disconnected or expired");
+            self.audit(peer, None, &format!("expire broker {broker}"), true);
+        }
+    }
+
+    pub(super) fn audit(&self, peer: SocketAddr, key: Option<&str>, what: &str, is_done: bool) {
+        if let Some(record) = self.0.on_change.get() {
+            record(peer, key, what, is_done);
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! Registration of one log on this node with one external name server.
+//!
+//! Each node registers its own address over its own connection: the leader with broker ID 0, and
+//! the followers with other IDs. When a node fails, the name server removes only that address. The
+//! group's queues stay in the routes, and the next leader takes ID 0.
+//!
+//! Source:
+//! apache/rocketmq:namesrv/src/main/java/org/apache/rocketmq/namesrv/routeinfo/RouteInfoManager.java
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use diwan_rocketmq::codes::{request, response};
+use diwan_rocketmq::name_server::{
+    DataVersion, MEMBERS_FIELD, Queues, TopicTable, code, read_brokers,
+};
+use diwan_rocketmq::{Command, Route, body_crc};
+use tokio::time::{Instant, sleep};
+
+use super::connection::{Connection, NameServerError};
+use super::lock;
+use crate::api::Messages;
+
+const MASTER_ID: u64 = 0;
+/// Minimum interval between checks for a change of the leader or the topics.
+const POLL_EVERY: Duration = Duration::from_millis(100);
+/// A check reads all topics. With very many, the interval grows to this multiple of its duration.
+const POLL_COST_FACTOR: u32 = 50;
+/// Maximum interval between checks, so that one stalled check does not delay a failover.
+const POLL_EVERY_MAX: Duration = Duration::from_secs(2);
+/// Interval between registrations while nothing changes. Name servers expire one after 120 s.
+const RENEW_EVERY: Duration = Duration::from_secs(10);
+/// Delay before a failed registration is retried. A changed one is also repeated after this delay,
+/// because a name server may apply the closing of an earlier connection, or a registration of the
+/// previous leader, after it.
+const REPEAT_AFTER: Duration = Duration::from_secs(1);
+/// Time for which a former leader keeps ID 0. Until its successor has replaced it there, giving up
+/// the ID would leave the group without a master in the routes.
+const HANDOVER: Duration = Duration::from_millis(500);
+/// Maximum number of topics in one request, which must fit into a frame.
+const TOPICS_PER_REQUEST: usize = 20_000;
+
+/// The content of a registration, with a hash in place of the topics.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Fingerprint {
+    id: u64,
+    topics: u64,
+}
+
+struct Registrar {
+    messages: Messages,
+    address: String,
+    connection: Option<Connection>,
+    version: DataVersion,
+    /// Broker ID and topics of the last successful registration.
+    sent: Option<(u64, BTreeMap<String, Queues>)>,
+}
+
+/// Keeps this node registered with the name server at `address`, until the task is aborted.
+pub(super) async fn run(messages: Messages, address: String) {
+    let mut registrar = Registrar {
+        messages,
+        address,
+        connection: None,
+        version: DataVersion::default(),
+        sent: None,
+    };
+    let (mut previous, mut due, mut last_error) = (None, Instant::now(), None);
+    loop {
+        let began = Instant::now();
+        let current = registrar.fingerprint();
+        let pause = (began.elapsed() * POLL_COST_FACTOR).clamp(POLL_EVERY, POLL_EVERY_MAX);
+        let is_closed = registrar.connection.take_if(|it| it.is_closed()).is_some();
+        let is_changed = is_closed || current != previous;
+        if let Some(wanted) = current.filter(|_| is_changed || began >= due) {
+            let result = registrar.register(wanted.id).await;
+            let is_settled = !is_changed && last_error.is_none();
+            let is_settled = is_settled && result.as_ref().is_ok_and(|id| *id == wanted.id);
+            due = Instant::now()
+                + if is_settled {
+                    RENEW_EVERY
+                } else {
+                    REPEAT_AFTER
+                };
+            registrar.record(result.err(), &mut last_error);
+        }
+        previous = current;
+        sleep(pause).await;
+    }
+}
+
+impl Registrar {
+    /// Returns `None` until the replicated state has this node's address. Of any two nodes that
+    /// register, one therefore lists the other as a member of its group.
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        let settings = self.messages.settings();
+        // A frozen copy of the state has no nodes.
+        if self.messages.state().lock().nodes().get(&settings.node) != Some(&settings.advertised) {
+            return None;
+        }
+        if self.messages.leader()? != settings.node {
+            let id = self.follower_id();
+            return Some(Fingerprint { id, topics: 0 });
+        }
+        let mut hasher = DefaultHasher::new();
+        for (name, topic) in self.messages.frozen().topics() {
+            (name, self.messages.queues_of(&topic.config)).hash(&mut hasher);
+        }
+        Some(Fingerprint {
+            id: MASTER_ID,
+            topics: hasher.finish(),
+        })
+    }
+
+    /// Returns an ID that no other member of the cluster uses, whichever is the leader.
+    fn follower_id(&self) -> u64 {
+        let settings = self.messages.settings();
+        let members = settings.members.borrow();
+        1 + members.iter().filter(|it| **it < settings.node).count() as u64
+    }
+
+    /// Registers this node, and returns the ID that it has used.
+    async fn register(&mut self, wanted_id: u64) -> Result<u64, NameServerError> {
+        let was_master = self.sent.as_ref().is_some_and(|(id, _)| *id == MASTER_ID);
+        if was_master && wanted_id != MASTER_ID {
+            sleep(HANDOVER).await;
+        }
+        // A leader that is cut off from the majority must not displace its successor.
+        let is_master = wanted_id == MASTER_ID && self.messages.read().await;
+        let (id, topics) = if is_master {
+            (MASTER_ID, self.topics())
+        } else {
+            (self.follower_id(), BTreeMap::new())
+        };
+        // An error drops the connection, so that no response to an earlier request is left on it.
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.connect().await?,
+        };
+        let mut listed = topics.clone();
+        if is_master {
+            self.add_deleted(&mut connection, &mut listed).await?;
+        }
+        let current = Some((id, topics));
+        let is_new_version = self.sent != current || listed.len() > TOPICS_PER_REQUEST;
+        let mut listed = listed.into_iter().peekable();
+        loop {
+            // Keep the version while nothing changes, because a new one undoes `wipeWritePerm`.
+            if is_new_version {
+                self.version.counter += 1;
+                self.version.timestamp = self.messages.now_ms() as i64;
+            }
+            let table = TopicTable {
+                version: self.version,
+                topics: listed.by_ref().take(TOPICS_PER_REQUEST).collect(),
+            };
+            let body = table.write();
+            connection.request(self.header(id, &body), &body).await?;
+            if listed.peek().is_none() {
+                break;
+            }
+        }
+        (self.connection, self.sent) = (Some(connection), current);
+        Ok(id)
+    }
+
+    fn topics(&self) -> BTreeMap<String, Queues> {
+        let mut topics = self.messages.own_topics();
+        // RocketMQ 5 treats a registration with exactly one topic as an update, and rejects it as
+        // the first one.
+        let settings = self.messages.settings();
+        for name in [&settings.broker_name, &settings.cluster] {
+            if topics.len() == 1 {
+                topics.entry(name.clone()).or_default();
+            }
+        }
+        topics
+    }
+
+    /// Connects, and verifies that no other broker group has this broker name. RocketMQ's name
+    /// server would replace that group's master, and its consumers would apply their offsets to
+    /// the wrong queues.
+    async fn connect(&self) -> Result<Connection, NameServerError> {
+        let access_key = self.messages.federation().access_key.clone();
+        let mut connection = Connection::open(&self.address, access_key).await?;
+        let query = Command::request(request::GET_BROKER_CLUSTER_INFO, 0);
+        let brokers = read_brokers(&connection.request(query, b"").await?)?;
+        let (name, own) = (&self.messages.settings().broker_name, self.members());
+        let Some(known) = brokers.into_iter().find(|broker| broker.name == *name) else {
+            return Ok(connection);
+        };
+        let is_own = known.addresses.values().any(|at| own.contains(at));
+        match known.addresses.into_values().next().filter(|_| !is_own) {
+            None => Ok(connection),
+            Some(address) => Err(NameServerError::NameInUse {
+                name: known.name,
+                address,
+            }),
+        }
+    }
+
+    /// Adds each deleted topic with no queues, if the name server still routes it to this broker.
+    /// A registration cannot remove a topic, and `DELETE_TOPIC_IN_NAMESRV` would also remove the
+    /// queues of the other brokers.
+    async fn add_deleted(
+        &self,
+        connection: &mut Connection,
+        topics: &mut BTreeMap<String, Queues>,
+    ) -> Result<(), NameServerError> {
+        let own = &self.messages.settings().broker_name;
+        for name in self.sent.iter().flat_map(|(_, sent)| sent.keys()) {
+            if topics.contains_key(name) {
+                continue;
+            }
+            let mut query = Command::request(request::GET_ROUTEINFO_BY_TOPIC, 0);
+            query.fields.add("topic", name);
+            let route = match connection.request(query, b"").await {
+                Ok(body) => Route::read(&body).unwrap_or_default(),
+                Err(NameServerError::Rejected { code, .. })
+                    if code == response::TOPIC_NOT_EXIST =>
+                {
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
+            if route.queues.iter().any(|(broker, ..)| broker == own) {
+                topics.insert(name.clone(), Queues::default());
+            }
+        }
+        Ok(())
+    }
+
+    fn members(&self) -> Vec<String> {
+        self.messages.broker().addresses.into_values().collect()
+    }
+
+    fn header(&self, id: u64, body: &[u8]) -> Command {
+        let settings = self.messages.settings();
+        let mut command = Command::request(code::REGISTER_BROKER, 0);
+        let fields = &mut command.fields;
+        fields.add("clusterName", &settings.cluster);
+        fields.add("brokerName", &settings.broker_name);
+        fields.add("brokerAddr", &settings.advertised.broker);
+        fields.add("brokerId", id);
+        // The field is required, but only RocketMQ slaves use it.
+        fields.add("haServerAddr", &settings.advertised.broker);
+        fields.add("compressed", false);
+        fields.add("bodyCrc32", body_crc(body));
+        fields.add(MEMBERS_FIELD, self.members().join(","));
+        command
+    }
+
+    /// Updates the metrics with the result of a registration, and logs it if it has changed.
+    fn record(&self, error: Option<NameServerError>, last_error: &mut Option<String>) {
+        let (shared, settings) = (&self.messages.federation().shared, self.messages.settings());
+        let (name_server, broker) = (&self.address, &settings.broker_name);
+        let key = (settings.number, name_server.clone());
+        let Some(error) = error else {
+            if lock(&shared.registered).insert(key) {
+                tracing::info!(name_server, broker, "registered with a name server");
+            }
+            *last_error = None;
+            return;
+        };
+        lock(&shared.registered).remove(&key);
+        let counter = match error {
+            NameServerError::NameInUse { .. } => &shared.name_conflicts,
+            _ => &shared.failures,
+        };
+        counter.fetch_add(1, Relaxed);
+        let error = error.to_string();
+        if last_error.as_ref() != Some(&error) {
+            tracing::warn!(
+                name_server,
+                broker,
+                error,
+                "cannot register with a name server; will retry"
+            );
+        }
+        *last_error = Some(error);
+    }
+}

@@ -1,0 +1,159 @@
+//! Lookups in the index, whose older part is in segment files.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::{Messages, PAUSE};
+use crate::segment::{Access, Queued, Reader, SegmentError, Store};
+use crate::state::{Broker, Name, Position, Record, Records};
+
+/// Maximum time that a search waits for this node to write a segment that was just sealed.
+const UNWRITTEN_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Messages {
+    /// Runs a lookup on cached data, or else on the local disk, or else on the object store.
+    pub(super) async fn in_store<T: Send + 'static>(
+        &self,
+        lookup: impl Fn(&Store, Access) -> Result<T, SegmentError> + Send + Sync + 'static,
+    ) -> io::Result<Result<T, SegmentError>> {
+        match lookup(&self.0.store, Access::Cached) {
+            Err(SegmentError::NotCached) => {}
+            result => return Ok(result),
+        }
+        let (lookup, readers) = (Arc::new(lookup), &self.0.readers);
+        let with = |access| {
+            let (store, lookup) = (self.0.store.clone(), lookup.clone());
+            move || lookup(&store, access)
+        };
+        match readers.disk.run(with(Access::Local)).await? {
+            Err(SegmentError::NotCached) => readers.store.run(with(Access::Blocking)).await,
+            result => Ok(result),
+        }
+    }
+
+    /// Counts a failed read of a segment.
+    pub(super) fn failed_read(&self, error: SegmentError) -> io::Error {
+        self.0.store.errors().add(&error);
+        error.into()
+    }
+
+    /// Runs a short lookup on the current state.
+    pub(super) async fn look_up<T: Send + 'static>(
+        &self,
+        lookup: impl Fn(Reader<'_>) -> Result<T, SegmentError> + Send + Sync + 'static,
+    ) -> io::Result<T> {
+        let lookup = Arc::new(lookup);
+        let attempt = || {
+            let (state, lookup) = (self.frozen(), lookup.clone());
+            self.in_store(move |store, access| {
+                let state = &state;
+                lookup(Reader {
+                    state,
+                    store,
+                    access,
+                })
+            })
+        };
+        match attempt().await? {
+            // The messages may have expired since the state was frozen.
+            Err(SegmentError::Missing(_) | SegmentError::Corrupt(..)) => attempt().await?,
+            result => result,
+        }
+        .map_err(|error| self.failed_read(error))
+    }
+
+    /// Runs a lookup that may visit many segments.
+    pub(super) async fn scan_segments<T: Send + 'static>(
+        &self,
+        scan: impl FnOnce(Reader<'_>) -> Result<T, SegmentError> + Send + 'static,
+    ) -> io::Result<T> {
+        let (store, access) = (self.0.store.clone(), Access::Blocking);
+        let scan = self.scan(move |state| {
+            let store = &store;
+            scan(Reader {
+                state,
+                store,
+                access,
+            })
+        });
+        scan.await?.map_err(|error| self.failed_read(error))
+    }
+
+    /// Returns up to `count` consecutive records of a queue, from offset `from` or from the queue's
+    /// start. The result is empty only at the end of the queue.
+    pub(super) async fn records(
+        &self,
+        topic: &str,
+        queue: u32,
+        from: u64,
+        count: usize,
+    ) -> io::Result<Vec<(u64, Record)>> {
+        if let Records::InMemory(records) = self.state().lock().records(topic, queue, from, count) {
+            return Ok(records);
+        }
+        let topic = Name::from(topic);
+        self.look_up(move |reader| reader.records(&topic, queue, from, count))
+            .await
+    }
+
+    /// Returns the position of the message at an offset of a queue.
+    pub(super) async fn position_at(
+        &self,
+        topic: &str,
+        queue: u32,
+        offset: u64,
+    ) -> io::Result<Option<Position>> {
+        let records = self.records(topic, queue, offset, 1).await?;
+        let found = records.first().filter(|(found, _)| *found == offset);
+        Ok(found.map(|(_, record)| record.place))
+    }
+
+    /// Returns the store time of the message at an offset of a queue.
+    pub(super) async fn time_at(
+        &self,
+        topic: &str,
+        queue: u32,
+        offset: u64,
+    ) -> io::Result<Option<u64>> {
+        match self.position_at(topic, queue, offset).await? {
+            Some(place) => self.stored_ms(place).await,
+            None => Ok(None),
+        }
+    }
+
+    /// Searches the messages of `topic`, or of all topics, as [`Reader::search`] describes.
+    pub(super) async fn search(
+        &self,
+        topic: Option<Name>,
+        checksums: impl Fn(&Broker) -> BTreeSet<u32> + Send + Sync + 'static,
+        from_ms: u64,
+        count: usize,
+    ) -> io::Result<Vec<Queued>> {
+        // The keys of a sealed segment are only in its file.
+        let (deadline, checksums) = (Instant::now() + UNWRITTEN_TIMEOUT, Arc::new(checksums));
+        while Instant::now() < deadline {
+            let (topic, checksums) = (topic.clone(), checksums.clone());
+            let scan = self.scan_segments(move |reader| {
+                let search =
+                    || reader.search(topic.as_deref(), &checksums(reader.state), from_ms, count);
+                reader
+                    .state
+                    .first_unwritten()
+                    .is_none()
+                    .then(search)
+                    .transpose()
+            });
+            if let Some(found) = scan.await? {
+                return Ok(found);
+            }
+            sleep(PAUSE).await;
+        }
+        Err(io::Error::other(
+            "the index of keys is being written; retry later",
+        ))
+    }
+}

@@ -1,0 +1,103 @@
+//! Prepares a pop of sealed messages, whose records the state machine does not have.
+
+use super::{ChangeError, Messages};
+use crate::state::{Broker, Command, Load, Location, Pop, Position, retry_topic};
+
+/// Number of records that one command loads.
+const LOAD_RECORDS: usize = 512;
+/// Maximum number of loads, and of trial reads, before one pop.
+const QUEUES_MAX: usize = 8;
+
+/// Returns the queues of the topic from which `pop` may take messages. The first one varies, so
+/// that no queue is starved.
+pub(super) fn rotated_queues(state: &Broker, pop: &Pop) -> impl Iterator<Item = u32> + use<> {
+    let topic = state.topic(&pop.topic);
+    let count = topic.map_or(1, |topic| topic.config.read_queues.max(1));
+    // The log index is hashed because it may advance by a multiple of the queue count between pops.
+    let start = crc32fast::hash(&state.newest().to_le_bytes()) % count;
+    let others = if pop.queue.is_some() { 0 } else { count };
+    let rotated = (start..start + others).map(move |number| number % count);
+    pop.queue.into_iter().chain(rotated)
+}
+
+impl Messages {
+    /// Returns whether the group has not received all sealed messages that `pop` may take.
+    pub(super) fn has_sealed_backlog(&self, pop: &Pop) -> bool {
+        let state = self.state().lock();
+        let Some(topic) = state.topic(&pop.topic).filter(|_| state.sealed() > 0) else {
+            return false;
+        };
+        let group = state.group(&pop.group);
+        rotated_queues(&state, pop).any(|number| {
+            let progress = group.and_then(|group| group.progress(&pop.topic, number));
+            let next = progress.and_then(|it| it.untouched().or(it.offset));
+            topic
+                .queue(number)
+                .is_some_and(|it| next.unwrap_or(0).max(it.first()) < it.first_unsealed())
+        })
+    }
+
+    /// Loads the sealed records that `pop` needs. Returns whether there were any.
+    ///
+    /// It also reads the next sealed messages. If a segment is unreadable, the pop must fail before
+    /// it counts an attempt, or the messages would become dead letters without any delivery.
+    pub(super) async fn read_ahead(&self, pop: &Pop) -> Result<bool, ChangeError> {
+        if self.state().lock().sealed() == 0 {
+            return Ok(false);
+        }
+        let mut loads = Vec::new();
+        for (queue, segment, from) in self.to_load(pop) {
+            let records = self.records(&pop.topic, queue, from, LOAD_RECORDS).await?;
+            if records.first().is_some_and(|(offset, _)| *offset == from) {
+                loads.push(Command::Load(Load {
+                    group: pop.group.clone(),
+                    topic: pop.topic.clone(),
+                    queue,
+                    segment,
+                    from,
+                    records: records.into_iter().map(|(_, record)| record).collect(),
+                }));
+            }
+        }
+        let has_loads = !loads.is_empty();
+        if has_loads {
+            self.change_all(loads).await?;
+            self.read().await;
+        }
+        for place in self.upcoming(pop) {
+            self.stored(place).await?;
+        }
+        Ok(has_loads)
+    }
+
+    /// Returns the queue, segment and first offset of each load that `pop` needs.
+    fn to_load(&self, pop: &Pop) -> Vec<(u32, u64, u64)> {
+        let state = self.state().lock();
+        let loads = rotated_queues(&state, pop).filter_map(|number| {
+            let queue = state.topic(&pop.topic)?.queue(number)?;
+            let progress = state.group(&pop.group)?.progress(&pop.topic, number)?;
+            let from = progress.to_load(queue, pop.count)?;
+            Some((number, queue.run_at(from)?.segment, from))
+        });
+        loads.take(QUEUES_MAX).collect()
+    }
+
+    /// Returns sealed messages that `pop` may deliver, with due redeliveries first in each queue.
+    fn upcoming(&self, pop: &Pop) -> Vec<Position> {
+        let state = self.state().lock();
+        let (now_ms, retries) = (state.timeout_ms(self.now_ms()), retry_topic(&pop.group));
+        let queues = rotated_queues(&state, pop).map(|number| (&pop.topic, number));
+        let upcoming = queues.chain([(&retries, 0)]).filter_map(|(topic, number)| {
+            let queue = state.topic(topic)?.queue(number)?;
+            let progress = state.group(&pop.group)?.progress(topic, number)?;
+            Some(progress.upcoming(queue, now_ms))
+        });
+        let is_sealed =
+            |place: &Position| matches!(state.locate(*place), Some(Location::Segment(..)));
+        upcoming
+            .flatten()
+            .filter(is_sealed)
+            .take(QUEUES_MAX)
+            .collect()
+    }
+}

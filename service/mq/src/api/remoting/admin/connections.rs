@@ -1,0 +1,231 @@
+//! Reports on the clients that are connected to this node, and on their subscriptions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use diwan_rocketmq::codes::response;
+use serde::Serialize;
+
+use super::no_topic;
+use crate::api::Messages;
+use crate::api::clients::{Consumer, Member, Subscription};
+use crate::api::filter::Filter;
+use crate::api::remoting::request::{Outcome, Reply, Request};
+
+/// Version that is reported for gRPC clients, which have none in the remoting protocol: 5.0.0.
+const GRPC_VERSION: i32 = 413;
+/// Maximum number of index records in one response.
+const RECORDS_MAX: u64 = 1_000;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Connection {
+    client_id: String,
+    client_addr: String,
+    language: &'static str,
+    version: i32,
+}
+
+impl Connection {
+    fn of((id, member): (&String, &Member)) -> Self {
+        Self {
+            client_id: id.clone(),
+            client_addr: member.link.peer.to_string(),
+            language: member.language,
+            version: member.version,
+        }
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct SubscriptionData<'a> {
+    topic: &'a str,
+    sub_string: &'a str,
+    expression_type: &'a str,
+    tags_set: &'a [String],
+    sub_version: i64,
+}
+
+impl<'a> SubscriptionData<'a> {
+    fn new(topic: &'a str, subscription: &'a Subscription) -> Self {
+        Self {
+            topic,
+            sub_string: &subscription.expression,
+            expression_type: &subscription.kind,
+            tags_set: subscription.filter.as_ref().map_or(&[], Filter::tag_list),
+            sub_version: subscription.version.unwrap_or(0),
+        }
+    }
+}
+
+/// Returns the consumers of a group on both protocols.
+fn members(messages: &Messages, group: &str) -> Vec<(Connection, Consumer)> {
+    let remoting = messages.clients().consumers(group);
+    let remoting = remoting
+        .iter()
+        .filter_map(|entry| Some((Connection::of(entry), entry.1.consumer.clone()?)));
+    let grpc = messages.grpc_clients().consumers(group).into_iter();
+    let grpc = grpc.map(|client| {
+        let connection = Connection {
+            client_id: client.id,
+            client_addr: client.peer.to_string(),
+            language: "OTHER",
+            version: GRPC_VERSION,
+        };
+        let consumer = Consumer {
+            subscriptions: client.subscriptions,
+            kind: "CONSUME_PASSIVELY".to_owned(),
+            model: "CLUSTERING".to_owned(),
+            from_where: "CONSUME_FROM_LAST_OFFSET".to_owned(),
+        };
+        (connection, consumer)
+    });
+    remoting.chain(grpc).collect()
+}
+
+/// Returns a group's newest subscription to a topic.
+fn subscription_to(messages: &Messages, group: &str, topic: &str) -> Option<Arc<Subscription>> {
+    let members = members(messages, group).into_iter();
+    let subscriptions = members.filter_map(|(_, mut it)| it.subscriptions.remove(topic));
+    subscriptions.max_by_key(|it| it.version)
+}
+
+pub(super) fn consumers(messages: &Messages, request: &Request) -> Outcome {
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Response<'a> {
+        connection_set: Vec<&'a Connection>,
+        subscription_table: BTreeMap<&'a str, SubscriptionData<'a>>,
+        consume_type: &'a str,
+        message_model: &'a str,
+        consume_from_where: &'a str,
+    }
+    let group = request.text("consumerGroup")?;
+    let members = members(messages, group);
+    let Some((_, first)) = members.first() else {
+        let why = format!("the consumer group[{group}] not online");
+        return Err(Reply::new(response::CONSUMER_NOT_ONLINE, why));
+    };
+    let subscriptions = members.iter().flat_map(|(_, it)| &it.subscriptions);
+    Reply::json(&Response {
+        connection_set: members.iter().map(|(connection, _)| connection).collect(),
+        subscription_table: subscriptions
+            .map(|(topic, it)| (&**topic, SubscriptionData::new(topic, it)))
+            .collect(),
+        consume_type: &first.kind,
+        message_model: &first.model,
+        consume_from_where: &first.from_where,
+    })
+}
+
+pub(super) fn subscription(messages: &Messages, request: &Request) -> Outcome {
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Response<'a> {
+        group: &'a str,
+        topic: &'a str,
+        subscription_data: Option<SubscriptionData<'a>>,
+    }
+    let (group, topic) = (request.text("group")?, request.text("topic")?);
+    let subscription = subscription_to(messages, group, topic);
+    Reply::json(&Response {
+        group,
+        topic,
+        subscription_data: subscription
+            .as_ref()
+            .map(|it| SubscriptionData::new(topic, it)),
+    })
+}
+
+pub(super) fn producers(messages: &Messages, request: &Request) -> Outcome {
+    let group = request.text("producerGroup")?;
+    let members = messages.clients().producers(group);
+    if members.is_empty() {
+        let why = format!("the producer group[{group}] not exist");
+        return Err(Reply::new(response::SYSTEM_ERROR, why));
+    }
+    let connections: Vec<_> = members.iter().map(Connection::of).collect();
+    Reply::json(&BTreeMap::from([("connectionSet", connections)]))
+}
+
+pub(super) fn all_producers(messages: &Messages) -> Outcome {
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Producer {
+        client_id: String,
+        #[serde(rename = "remoteIP")]
+        remote_ip: String,
+        language: &'static str,
+        version: i32,
+        last_update_timestamp: u64,
+    }
+    let groups = messages.clients().all_producers().into_iter();
+    let groups = groups.map(|(group, members)| {
+        let producers = members.into_iter().map(|(client_id, member)| Producer {
+            client_id,
+            remote_ip: member.link.peer.to_string(),
+            language: member.language,
+            version: member.version,
+            last_update_timestamp: member.heartbeat_ms,
+        });
+        (group, producers.collect::<Vec<_>>())
+    });
+    Reply::json(&BTreeMap::from([("data", BTreeMap::from_iter(groups))]))
+}
+
+/// Lists the index records of a queue, each with the result of a group's filter.
+pub(super) async fn filtered_queue(messages: &Messages, request: &Request) -> Outcome {
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Record {
+        physic_offset: i64,
+        physic_size: u32,
+        tags_code: i32,
+        eval: bool,
+    }
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Response<'a> {
+        min_queue_index: u64,
+        max_queue_index: u64,
+        subscription_data: Option<SubscriptionData<'a>>,
+        queue_data: Vec<Record>,
+    }
+    let (topic, number) = (request.name("topic")?, request.number("queueId")?);
+    let (from, count): (u64, u64) = (request.number("index")?, request.number("count")?);
+    let state = messages.frozen();
+    let queue = state.topic(&topic).and_then(|topic| topic.queue(number));
+    let queue = queue.ok_or_else(|| no_topic(&topic))?;
+    let group = request.optional("consumerGroup");
+    let subscription = group.and_then(|group| subscription_to(messages, group, &topic));
+    let filter = subscription.as_ref().and_then(|it| it.filter.as_ref().ok());
+    let mut queue_data = Vec::new();
+    for offset in from..from.saturating_add(count.min(RECORDS_MAX)) {
+        let Some(place) = messages.position_at(&topic, number, offset).await? else {
+            continue;
+        };
+        if let Some(message) = messages.message(&topic, number, offset, place).await? {
+            queue_data.push(Record {
+                physic_offset: place.offset(),
+                physic_size: message.message.bytes,
+                tags_code: java_hash(message.tag().unwrap_or_default()),
+                eval: filter.is_some_and(|filter| filter.matches(&message.properties)),
+            });
+        }
+    }
+    Reply::json(&Response {
+        min_queue_index: queue.first(),
+        max_queue_index: queue.next(),
+        subscription_data: subscription
+            .as_ref()
+            .map(|it| SubscriptionData::new(&topic, it)),
+        queue_data,
+    })
+}
+
+/// Returns Java's `String.hashCode`, by which RocketMQ's index identifies a tag.
+fn java_hash(text: &str) -> i32 {
+    let add = |hash: i32, unit: u16| hash.wrapping_mul(31).wrapping_add(unit.into());
+    text.encode_utf16().fold(0, add)
+}

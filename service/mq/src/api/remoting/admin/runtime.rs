@@ -1,0 +1,219 @@
+//! The broker's runtime statistics and traffic counters.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use diwan_rocketmq::codes::response;
+use serde::Serialize;
+
+use crate::api::Messages;
+use crate::api::disk_retention::room;
+use crate::api::remoting::request::{Outcome, Reply, Request};
+use crate::api::remoting::session::VERSION;
+use crate::api::statistics::{Counter, Total};
+use crate::segment::{Reader, SegmentError};
+use crate::state::Position;
+
+/// Figures of RocketMQ's thread pools, page cache lock and asynchronous indexing. Diwan has none of
+/// these, but rocketmq-exporter discards the whole table if a key is missing.
+const ALWAYS_ZERO: [&str; 17] = [
+    "sendThreadPoolQueueSize",
+    "sendThreadPoolQueueCapacity",
+    "sendThreadPoolQueueHeadWaitTimeMills",
+    "pullThreadPoolQueueSize",
+    "pullThreadPoolQueueCapacity",
+    "pullThreadPoolQueueHeadWaitTimeMills",
+    "queryThreadPoolQueueSize",
+    "queryThreadPoolQueueCapacity",
+    "queryThreadPoolQueueHeadWaitTimeMills",
+    "ackThreadPoolQueueSize",
+    "ackThreadPoolQueueHeadWaitTimeMills",
+    "pageCacheLockTimeMills",
+    "dispatchBehindBytes",
+    "dispatchMaxBuffer",
+    "remainTransientStoreBufferNumbs",
+    "startAcceptSendRequestTimeStamp",
+    "timerOffsetBehind",
+];
+
+#[derive(Default, Serialize)]
+struct Table {
+    table: BTreeMap<&'static str, String>,
+}
+
+impl Table {
+    fn set(&mut self, key: &'static str, value: impl ToString) {
+        self.table.insert(key, value.to_string());
+    }
+}
+
+pub(super) async fn table(messages: &Messages) -> Outcome {
+    let mut table = Table::default();
+    for key in ALWAYS_ZERO {
+        table.set(key, 0);
+    }
+    let seconds = messages.uptime().as_secs();
+    let (days, hours, minutes) = (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60);
+    let uptime = format!(
+        "[ {days} days, {hours} hours, {minutes} minutes, {} seconds ]",
+        seconds % 60
+    );
+    table.set("runtime", uptime);
+    let uptime_ms = messages.uptime().as_millis() as u64;
+    table.set("bootTimestamp", messages.now_ms().saturating_sub(uptime_ms));
+    table.set("brokerActive", messages.leader().is_some());
+    table.set("brokerVersion", VERSION);
+    table.set("brokerVersionDesc", "diwan");
+    add_traffic(messages, &mut table);
+    add_storage(messages, &mut table).await?;
+    Reply::json(&table)
+}
+
+fn add_traffic(messages: &Messages, table: &mut Table) {
+    // Each value has the rates over ten seconds, one minute and ten minutes.
+    for (key, totals) in [
+        ("putTps", &[Total::MessagesIn][..]),
+        ("getFoundTps", &[Total::ReadsFound]),
+        ("getMissTps", &[Total::ReadsEmpty]),
+        ("getTotalTps", &[Total::ReadsFound, Total::ReadsEmpty]),
+        ("getTransferredTps", &[Total::MessagesOut]),
+        // RocketMQ 4 uses this spelling.
+        ("getTransferedTps", &[Total::MessagesOut]),
+    ] {
+        let rates = [10, 60, 600].map(Duration::from_secs).map(|period| {
+            let growth = |total: &Total| messages.growth(&Counter::Broker(*total), period);
+            let rate: f64 = totals
+                .iter()
+                .filter_map(growth)
+                .map(|it| it.per_second)
+                .sum();
+            format!("{rate:.3}")
+        });
+        table.set(key, rates.join(" "));
+    }
+    let (summary, [bytes_in, messages_out, _]) = (messages.summary(), messages.traffic());
+    let stored = messages.state().lock().totals().messages;
+    for (key, value) in [
+        ("msgPutTotalYesterdayMorning", summary.yesterday[0]),
+        ("msgPutTotalTodayMorning", summary.today[0]),
+        ("msgPutTotalTodayNow", stored),
+        ("msgGetTotalYesterdayMorning", summary.yesterday[1]),
+        ("msgGetTotalTodayMorning", summary.today[1]),
+        ("msgGetTotalTodayNow", messages_out),
+        ("putMessageTimesTotal", summary.sends),
+        ("putMessageSizeTotal", bytes_in),
+        ("putMessageEntireTimeMax", summary.send_ms_max),
+        ("getMessageEntireTimeMax", summary.read_ms_max),
+    ] {
+        table.set(key, value);
+    }
+    let average = bytes_in as f64 / summary.sends.max(1) as f64;
+    table.set("putMessageAverageSize", format!("{average:.1}"));
+    let buckets = summary.latencies.buckets();
+    let buckets: Vec<_> = buckets
+        .map(|(label, count)| format!("[{label}]:{count}"))
+        .collect();
+    table.set("putMessageDistributeTime", buckets.join(" "));
+    for (key, quantile) in [("putLatency99", 0.99), ("putLatency999", 0.999)] {
+        table.set(
+            key,
+            format!("{:.2}", summary.latencies.quantile_ms(quantile)),
+        );
+    }
+}
+
+/// Returns the oldest message that is the first in its queue. Retries and dead letters are ignored.
+fn oldest_message(reader: Reader<'_>) -> Result<Option<Position>, SegmentError> {
+    let queues = reader.state.topics().flat_map(|(name, topic)| {
+        topic.queues().filter_map(move |(number, queue)| {
+            // A run's oldest entry is close enough, and it avoids reading a segment for each queue.
+            let place = match queue.run_at(queue.first()) {
+                Some(run) => Position::entry(run.oldest, 0),
+                None => queue.unsealed(queue.first())?.place,
+            };
+            Some((place, name, number))
+        })
+    });
+    let Some((_, topic, queue)) = queues.min().filter(|(it, ..)| *it < Position::copy(0)) else {
+        return Ok(None);
+    };
+    Ok(reader
+        .records(topic, queue, 0, 1)?
+        .pop()
+        .map(|(_, record)| record.place))
+}
+
+async fn add_storage(messages: &Messages, table: &mut Table) -> std::io::Result<()> {
+    let (free, total) = room(&messages.settings().disk.0).unwrap_or_default();
+    let used = total.saturating_sub(free) as f64 / total.max(1) as f64;
+    // The index and the messages are on the same disk.
+    for key in ["commitLogDiskRatio", "consumeQueueDiskRatio"] {
+        table.set(key, format!("{used:.4}"));
+    }
+    let [total, free] = [total, free].map(|bytes| bytes as f64 / f64::from(1 << 30));
+    let capacity = format!("Total : {total:.3} GiB, Free : {free:.3} GiB.");
+    table.set("commitLogDirCapacity", capacity);
+    // Only messages that are on disk are visible.
+    table.set("remainHowManyDataToFlush", "0 B");
+
+    let oldest = messages.scan_segments(oldest_message).await?;
+    let oldest_ms = match oldest {
+        Some(place) => messages.stored_ms(place).await?,
+        None => None,
+    };
+    let (state, now_ms) = (messages.frozen(), messages.now_ms());
+    let end = Position::entry(state.newest() + 1, 0);
+    table.set("earliestMessageTimeStamp", oldest_ms.unwrap_or(now_ms));
+    table.set("commitLogMinOffset", oldest.unwrap_or(end).offset());
+    table.set("commitLogMaxOffset", end.offset());
+    table.set("timerCongestNum", state.timed_count());
+    let next_due_ms = state.timed().next().map_or(now_ms, |(due_ms, ..)| due_ms);
+    table.set(
+        "timerReadBehind",
+        now_ms.saturating_sub(next_due_ms) / 1_000,
+    );
+    Ok(())
+}
+
+#[derive(Serialize)]
+struct Period {
+    sum: u64,
+    tps: f64,
+    /// Average amount per operation.
+    avgpt: f64,
+}
+
+/// Reports the growth of one counter in the last minute, hour and day.
+///
+/// Source of the names: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/stats/Stats.java
+pub(super) fn counter(messages: &Messages, request: &Request) -> Outcome {
+    let (name, key) = (request.text("statsName")?, request.text("statsKey")?);
+    let missing = || {
+        let why = format!("The stats <{name}> <{key}> not exist");
+        Reply::new(response::SYSTEM_ERROR, why)
+    };
+    let counter = match (name, key.split_once('@')) {
+        ("BROKER_PUT_NUMS", _) => Counter::Broker(Total::MessagesIn),
+        ("BROKER_GET_NUMS", _) => Counter::Broker(Total::MessagesOut),
+        ("TOPIC_PUT_NUMS", _) => Counter::TopicMessages(key.into()),
+        ("TOPIC_PUT_SIZE", _) => Counter::TopicBytes(key.into()),
+        ("GROUP_GET_NUMS", Some((topic, group))) => {
+            Counter::GroupMessages(group.into(), topic.into())
+        }
+        ("GROUP_GET_SIZE", Some((topic, group))) => Counter::GroupBytes(group.into(), topic.into()),
+        ("SNDBCK_PUT_NUMS", Some((topic, group))) => Counter::SentBack(group.into(), topic.into()),
+        _ => return Err(missing()),
+    };
+    let mut periods = BTreeMap::new();
+    for (period, seconds) in [
+        ("statsMinute", 60),
+        ("statsHour", 3_600),
+        ("statsDay", 86_400),
+    ] {
+        let growth = messages.growth(&counter, Duration::from_secs(seconds));
+        let growth = growth.ok_or_else(missing)?;
+        let (sum, tps, avgpt) = (growth.sum, growth.per_second, growth.average);
+        periods.insert(period, Period { sum, tps, avgpt });
+    }
+    Reply::json(&periods)
+}

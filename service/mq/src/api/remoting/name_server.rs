@@ -1,0 +1,188 @@
+//! Remoting requests to the name server: routes, cluster information and topic lists.
+//!
+//! Source:
+//! apache/rocketmq:namesrv/src/main/java/org/apache/rocketmq/namesrv/processor/DefaultRequestProcessor.java
+
+mod key_values;
+mod registration;
+
+use std::collections::BTreeSet;
+
+use diwan_rocketmq::Broker;
+use diwan_rocketmq::codes::{request as common, response};
+use diwan_rocketmq::name_server::{Summary, code, is_system_topic, write_brokers};
+use serde_json::json;
+
+use super::request::{Outcome, Reply, Request};
+use super::session::Peer;
+use crate::api::Messages;
+
+/// First client version that accepts only standard JSON.
+///
+/// Source:
+/// apache/rocketmq:namesrv/src/main/java/org/apache/rocketmq/namesrv/processor/ClientRequestProcessor.java
+const STANDARD_JSON: i32 = 401;
+
+/// Executes a name server request. Returns `None` for other requests.
+pub(super) async fn execute(peer: &Peer, request: &Request) -> Option<Outcome> {
+    let messages = &peer.messages;
+    let outcome = match request.command.code {
+        common::GET_ROUTEINFO_BY_TOPIC => route(messages, request).await,
+        common::GET_BROKER_CLUSTER_INFO => Ok(Reply::ok().body(write_brokers(&brokers(messages)))),
+        common::GET_ALL_TOPIC_LIST_FROM_NAMESERVER => topic_list(topics(messages, |_| true)),
+        common::GET_TOPICS_BY_CLUSTER => cluster_topics(messages, request),
+        common::GET_SYSTEM_TOPIC_LIST_FROM_NS => system_topics(messages),
+        common::DELETE_TOPIC_IN_NAMESRV => delete_route(messages, request)?,
+        // Diwan has no unit topics.
+        code::GET_UNIT_TOPIC_LIST
+        | code::GET_HAS_UNIT_SUB_TOPIC_LIST
+        | code::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST => topic_list(BTreeSet::new()),
+        code::WIPE_WRITE_PERM_OF_BROKER | code::ADD_WRITE_PERM_OF_BROKER => {
+            set_write_permission(messages, request)
+        }
+        code::GET_KV_CONFIG => key_values::get(messages, request).await,
+        code::GET_KVLIST_BY_NAMESPACE => key_values::list(messages, request),
+        code::PUT_KV_CONFIG => key_values::put(messages, request).await,
+        code::DELETE_KV_CONFIG => key_values::delete(messages, request).await,
+        code::GET_DIWAN_SUMMARY => summary(messages).await,
+        other if registration::CODES.contains(&other) => registration::execute(peer, request),
+        _ => return None,
+    };
+    if let Some(what) = change(request) {
+        let key = request.command.fields.get("AccessKey");
+        messages.audit(peer.link.peer, key, &what, outcome.is_ok());
+    }
+    Some(outcome)
+}
+
+/// Returns whether a request skips the check of its access key. Route queries need no key, as on
+/// the RocketMQ name server. The requests of other brokers have their own check.
+pub(super) fn is_public(request: &Request) -> bool {
+    let code = request.command.code;
+    code == common::GET_ROUTEINFO_BY_TOPIC
+        || code == common::GET_BROKER_CLUSTER_INFO
+        || registration::CODES.contains(&code)
+}
+
+/// Describes an operator's change for the audit log. Returns `None` for other requests.
+fn change(request: &Request) -> Option<String> {
+    let (action, field) = match request.command.code {
+        code::WIPE_WRITE_PERM_OF_BROKER => ("remove write permission of broker", "brokerName"),
+        code::ADD_WRITE_PERM_OF_BROKER => ("restore write permission of broker", "brokerName"),
+        code::PUT_KV_CONFIG => ("set name server key", "key"),
+        code::DELETE_KV_CONFIG => ("delete name server key", "key"),
+        _ => return None,
+    };
+    let object = request.command.fields.get(field).unwrap_or_default();
+    Some(format!("{action} {object}"))
+}
+
+async fn route(messages: &Messages, request: &Request) -> Outcome {
+    let topic = request.text("topic")?;
+    let standard = request.command.version >= STANDARD_JSON
+        || request.command.fields.get("acceptStandardJsonOnly") == Some("true");
+    match messages.route(topic).await {
+        Some(route) => Ok(Reply::ok().body(route.write(standard))),
+        None => {
+            let why = format!("No topic route info in name server for the topic: {topic}");
+            Err(Reply::new(response::TOPIC_NOT_EXIST, why))
+        }
+    }
+}
+
+/// Returns this cluster's logs, followed by the registered brokers.
+fn brokers(messages: &Messages) -> Vec<Broker> {
+    let mut brokers: Vec<Broker> = messages.all().iter().map(Messages::broker).collect();
+    brokers.extend(messages.federation().directory().brokers());
+    brokers
+}
+
+/// Returns the topics of the selected brokers.
+fn topics(messages: &Messages, is_selected: impl Fn(&Broker) -> bool) -> BTreeSet<String> {
+    let (logs, mut topics) = (messages.all(), BTreeSet::new());
+    for (index, broker) in brokers(messages).iter().enumerate() {
+        match logs.get(index) {
+            _ if !is_selected(broker) => {}
+            Some(log) => topics.extend(log.frozen().topics().map(|(name, _)| name.to_string())),
+            None => topics.extend(messages.federation().directory().topics(&broker.name)),
+        }
+    }
+    topics
+}
+
+fn topic_list(topics: BTreeSet<String>) -> Outcome {
+    Ok(Reply::ok().body(json!({ "topicList": topics }).to_string()))
+}
+
+fn cluster_topics(messages: &Messages, request: &Request) -> Outcome {
+    let cluster = request.text("cluster")?;
+    topic_list(topics(messages, |broker| broker.cluster == cluster))
+}
+
+/// Lists the system topics. RocketMQ's name server lists only some, and names a broker that has the
+/// others. This list is complete, so it names none.
+fn system_topics(messages: &Messages) -> Outcome {
+    let mut names = topics(messages, |_| true);
+    names.retain(|name| is_system_topic(name));
+    let logs = messages.all();
+    let own = logs.iter().flat_map(Messages::system_topic_names);
+    names.extend(own.map(str::to_owned));
+    for broker in brokers(messages) {
+        names.extend([broker.name, broker.cluster]);
+    }
+    topic_list(names)
+}
+
+/// Removes a topic from the routes of registered brokers. Returns `None` if the request can only
+/// mean this cluster's topic, which the caller then deletes.
+///
+/// Admin tools send this request after they have deleted the topic from the brokers of one cluster.
+/// It must not delete the messages of another cluster, and RocketMQ 4 tools do not name theirs.
+fn delete_route(messages: &Messages, request: &Request) -> Option<Outcome> {
+    let (federation, fields) = (messages.federation(), &request.command.fields);
+    let cluster = fields.get("clusterName").filter(|name| !name.is_empty());
+    let is_own = cluster.is_none_or(|name| name == messages.settings().cluster);
+    if is_own && !federation.accepts_brokers {
+        return None;
+    }
+    Some(request.text("topic").map(|topic| {
+        federation.directory().delete_topic(topic, cluster);
+        Reply::ok()
+    }))
+}
+
+/// Removes or restores the write permission of a broker in the routes of this node.
+fn set_write_permission(messages: &Messages, request: &Request) -> Outcome {
+    let name = request.text("brokerName")?;
+    let count = topics(messages, |broker| broker.name == name).len();
+    let known = brokers(messages);
+    let mut read_only = messages.federation().read_only();
+    let field = if request.command.code == code::WIPE_WRITE_PERM_OF_BROKER {
+        read_only.insert(name.to_owned());
+        "wipeTopicCount"
+    } else {
+        read_only.remove(name);
+        "addTopicCount"
+    };
+    // Keeping only the names of current brokers bounds the set.
+    read_only.retain(|name| known.iter().any(|broker| broker.name == *name));
+    Ok(Reply::ok().field(field, count))
+}
+
+async fn summary(messages: &Messages) -> Outcome {
+    // An operator stops the cluster on the basis of these figures, so they must be current.
+    if !messages.read().await {
+        let why = "the message queue's log has no leader";
+        return Err(Reply::new(response::SERVICE_NOT_AVAILABLE, why));
+    }
+    let logs = messages.all();
+    let state = messages.state().lock();
+    let names = logs.iter().map(|log| log.settings().broker_name.clone());
+    let summary = Summary {
+        brokers: names.collect(),
+        stored: state.totals().messages,
+        timers: state.timed_count() as u64,
+        half_messages: state.half_count() as u64,
+    };
+    Ok(Reply::ok().body(json!(summary).to_string()))
+}

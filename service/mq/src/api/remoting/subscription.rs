@@ -1,0 +1,73 @@
+//! Determines the filter of a pull. Push consumers send their expression only in heartbeats, and
+//! each pull names its type and version.
+//!
+//! Source:
+//! apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/PullMessageProcessor.java
+
+use std::time::Duration;
+
+use diwan_rocketmq::codes::response;
+use tokio::time::{Instant, sleep};
+
+use super::request::{Reply, Request};
+use super::session::Peer;
+use crate::api::PAUSE;
+use crate::api::filter::{Filter, SQL92, TAG};
+
+/// Time for which a pull waits for the heartbeat that has its SQL92 expression. A client sends that
+/// heartbeat right after it changes a subscription, but it pauses for 3 s after a failed pull.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns the filter in the request, or else the one from the consumer's heartbeat.
+///
+/// An outdated filter is never used, because the consumer would commit past messages that its
+/// current filter matches.
+pub(super) async fn filter(
+    peer: &Peer,
+    request: &Request,
+    group: &str,
+    topic: &str,
+) -> Result<Filter, Reply> {
+    let messages = &peer.messages;
+    let registered = || messages.clients().subscription(group, peer.link.id, topic);
+    let kind = request.optional("expressionType");
+    if let Some(expression) = request.optional("subscription") {
+        // The heartbeat also determines the type of an expression that is sent without one.
+        let registered = registered();
+        let kind = kind.or(registered.as_ref().map(|it| &*it.kind));
+        return Ok(messages.parse_filter(kind.unwrap_or(TAG), expression)?);
+    }
+    if let Some(other) = kind.filter(|kind| ![TAG, SQL92].contains(kind)) {
+        return Ok(messages.parse_filter(other, "")?);
+    }
+    let version = request.optional("subVersion");
+    let version: i64 = version.and_then(|it| it.parse().ok()).unwrap_or(0);
+    let deadline = Instant::now() + HEARTBEAT_TIMEOUT;
+    loop {
+        let registered = registered();
+        let registered_kind = registered.as_ref().map(|it| &*it.kind);
+        let is_sql = kind.or(registered_kind) == Some(SQL92);
+        let code = match &registered {
+            None => response::SUBSCRIPTION_NOT_EXIST,
+            Some(it) if it.version.is_some_and(|it| it < version) || is_sql && it.kind != SQL92 => {
+                response::SUBSCRIPTION_NOT_LATEST
+            }
+            Some(it) => {
+                let filter = it.filter.clone();
+                return Ok(filter.inspect_err(|_| messages.count_invalid_filter())?);
+            }
+        };
+        if !is_sql {
+            // Clients compare tags themselves, so it is safe to deliver all messages.
+            return Ok(Filter::default());
+        }
+        if Instant::now() >= deadline {
+            let why = format!(
+                "the current SQL92 filter of group {group} for topic {topic} has not arrived in a \
+                 heartbeat yet; retry later"
+            );
+            return Err(Reply::new(code, why));
+        }
+        sleep(PAUSE).await;
+    }
+}

@@ -1,0 +1,272 @@
+//! Frees disk space: removes segments without retained messages, rewrites files that are mostly
+//! garbage, and moves files to object storage.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::{RETRY_INTERVAL, blocking, is_due, plan};
+use crate::api::{Messages, disk_retention};
+use crate::segment::{SegmentError, Store};
+use crate::state::{Broker, Command, Segment};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// A pass scans the index in memory. The pause after it is this many times as long as the scan.
+const PAUSE_PER_SCAN: u32 = 50;
+/// Time after which a pass starts no further upload or rewrite, so that its state is not stale.
+const PASS_TIME_MAX: Duration = Duration::from_secs(5);
+/// Maximum number of segments that one command removes.
+const FORGET_MAX: usize = 256;
+
+/// The newest entry, the first unwritten segment, and whether the disk is short of space.
+type Inputs = (u64, Option<Segment>, bool);
+
+/// The state that the collector keeps between passes.
+#[derive(Default)]
+struct Memory {
+    /// By segment number: the estimate of its retained bytes when its file was last examined, and
+    /// whether the disk was short of space then.
+    examined: BTreeMap<u64, (u64, bool)>,
+    /// The inputs and the time of the last pass. An idle node repeats it rarely.
+    last_pass: Option<(Inputs, Instant)>,
+    /// Time of the last failure of the object store.
+    tier_failed: Option<Instant>,
+}
+
+/// One pass over the segments.
+struct Pass {
+    messages: Messages,
+    state: Arc<Broker>,
+    /// Estimated size of the retained messages, by segment number.
+    retained: BTreeMap<u64, u64>,
+    /// Size of this node's files, by segment number.
+    files: BTreeMap<u64, u64>,
+    deadline: Instant,
+}
+
+impl Messages {
+    pub(in crate::api) async fn keep_collecting(self) {
+        let (mut memory, mut pause) = (Memory::default(), INTERVAL);
+        loop {
+            sleep(pause).await;
+            pause = self.collect(&mut memory).await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot free the disk space of the queue's deleted messages");
+                RETRY_INTERVAL
+            });
+        }
+    }
+
+    /// Runs one pass, and returns the pause before the next.
+    async fn collect(&self, memory: &mut Memory) -> io::Result<Duration> {
+        let state = Arc::new(self.frozen());
+        let inputs = (
+            state.newest(),
+            state.first_unwritten().copied(),
+            self.short_of_room().0,
+        );
+        if !is_due(&mut memory.last_pass, inputs, RETRY_INTERVAL) {
+            return Ok(INTERVAL);
+        }
+        // A backup that starts after this check has a newer state, so it needs nothing that this
+        // pass deletes.
+        if self.0.log.is_being_copied().await {
+            memory.last_pass = None;
+            return Ok(INTERVAL);
+        }
+        let (started, store, scanned) = (Instant::now(), self.0.store.clone(), state.clone());
+        let (retained, files) =
+            blocking(move || Ok((scanned.retained_bytes(), store.sweep(&scanned)?))).await?;
+        let pause = INTERVAL
+            .max(started.elapsed() * PAUSE_PER_SCAN)
+            .min(PASS_TIME_MAX * 6);
+        {
+            let mut usage = self.usage();
+            usage.retained_bytes = retained.values().sum();
+            usage.segment_bytes = files.values().sum();
+            usage.tiered_bytes = state
+                .segments()
+                .filter_map(|it| it.object)
+                .map(|it| it.bytes)
+                .sum();
+        }
+        let pass = Pass {
+            messages: self.clone(),
+            state,
+            retained,
+            files,
+            deadline: Instant::now() + PASS_TIME_MAX,
+        };
+        let is_tier_due = memory
+            .tier_failed
+            .is_none_or(|at| at.elapsed() >= RETRY_INTERVAL);
+        if self.0.store.has_tier() && is_tier_due {
+            let tiered = pass.use_tier().await;
+            self.usage().is_tier_failing = tiered.is_err();
+            memory.tier_failed = tiered.is_err().then(Instant::now);
+            if let Err(error) = tiered {
+                tracing::warn!(%error, "cannot use mq.tier; sealed segments stay on the local disk");
+            }
+        }
+        if !self.0.store.has_tier() || memory.tier_failed.is_some() {
+            let local = pass.unneeded().filter(|segment| segment.object.is_none());
+            pass.forget(local.map(|segment| segment.last).collect())
+                .await;
+            pass.rewrite(&mut memory.examined).await?;
+        }
+        let has_more = Instant::now() >= pass.deadline && memory.tier_failed.is_none();
+        Ok(if has_more { Duration::ZERO } else { pause })
+    }
+}
+
+impl Pass {
+    async fn in_store<T: Send + 'static>(
+        &self,
+        segment: &Segment,
+        work: impl FnOnce(&Store, &Segment) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let (store, segment) = (self.messages.0.store.clone(), *segment);
+        blocking(move || work(&store, &segment)).await
+    }
+
+    /// Returns the segments that this node should remove because they hold no retained message.
+    fn unneeded(&self) -> impl Iterator<Item = &Segment> {
+        let count = if self.messages.is_leader() {
+            FORGET_MAX
+        } else {
+            0
+        };
+        let segments = self.state.segments();
+        segments
+            .filter(|it| !self.retained.contains_key(&it.last))
+            .take(count)
+    }
+
+    /// Returns the segments with retained messages that exist only on the members' disks.
+    fn local(&self) -> impl Iterator<Item = (&Segment, u64)> {
+        let segments = self.state.segments();
+        let local = segments.filter(|it| it.object.is_none() && self.files.contains_key(&it.last));
+        local.filter_map(|segment| Some((segment, *self.retained.get(&segment.last)?)))
+    }
+
+    async fn forget(&self, segments: Vec<u64>) {
+        if !segments.is_empty() {
+            self.submit(Command::Forget(segments)).await;
+        }
+    }
+
+    async fn submit(&self, command: Command) {
+        // After a failure, the next pass submits the command again.
+        if self.messages.change(command).await.is_ok() {
+            self.messages.read().await;
+        }
+    }
+
+    async fn rewrite(&self, examined: &mut BTreeMap<u64, (u64, bool)>) -> io::Result<()> {
+        let (is_short, mut result) = (self.messages.short_of_room().0, Ok(()));
+        examined.retain(|segment, _| self.files.contains_key(segment));
+        let deadline = Instant::now() + PASS_TIME_MAX;
+        for (segment, estimate) in self.local() {
+            if Instant::now() >= deadline {
+                break;
+            } else if examined.get(&segment.last) == Some(&(estimate, is_short)) {
+                continue;
+            }
+            let free = disk_retention::room(&self.messages.settings().disk.0);
+            let (state, free) = (self.state.clone(), free.map_or(u64::MAX, |(free, _)| free));
+            let rewrite = self.in_store(segment, move |store, segment| {
+                let bytes = store.message_bytes(segment)?;
+                let limit = plan::rewrite_limit(bytes, free, is_short);
+                let is_limited_by_space = limit < plan::rewrite_limit(bytes, u64::MAX, is_short);
+                let is_rewritten = estimate <= limit
+                    && store.rewrite(segment, &state.retained_in(segment.last), limit)?;
+                Ok(is_rewritten || !is_limited_by_space)
+            });
+            // One corrupt file must not keep the others from being rewritten.
+            match rewrite.await {
+                Ok(true) => drop(examined.insert(segment.last, (estimate, is_short))),
+                Ok(false) => {}
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+
+    async fn use_tier(&self) -> io::Result<()> {
+        self.release_copies()
+            .await
+            .and(self.upload().await)
+            .and(self.delete_objects().await)
+    }
+
+    /// Keeps the newest tiered segments on the disk up to `mq.tier_local_mb`, and deletes the rest.
+    async fn release_copies(&self) -> io::Result<()> {
+        let (messages, mut result) = (&self.messages, Ok(()));
+        let mut budget = messages.settings().tier_local_bytes / messages.all().len() as u64;
+        if messages.short_of_room().0 {
+            budget = 0;
+        }
+        let tiered = self.state.segments().rev().filter(|it| it.object.is_some());
+        for segment in tiered.filter(|it| self.retained.contains_key(&it.last)) {
+            let Some(&bytes) = self.files.get(&segment.last) else {
+                continue;
+            };
+            let is_kept = bytes <= budget;
+            budget = budget.saturating_sub(bytes);
+            let release = self.in_store(segment, move |store, segment| {
+                if !is_kept {
+                    store.delete_copy(segment)
+                } else if store.has(segment) {
+                    store.keep_as_copy(segment)
+                } else {
+                    Ok(())
+                }
+            });
+            match release.await {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => result = Err(error),
+                released => released?,
+            }
+        }
+        result
+    }
+
+    async fn upload(&self) -> io::Result<()> {
+        let mut result = Ok(());
+        for (segment, _) in self.local() {
+            if !self.messages.is_leader() || Instant::now() >= self.deadline {
+                break;
+            }
+            match self
+                .in_store(segment, |store, segment| Ok(store.upload(segment)))
+                .await?
+            {
+                Ok(object) => {
+                    self.submit(Command::Tiered {
+                        segment: segment.last,
+                        object,
+                    })
+                    .await
+                }
+                Err(error @ SegmentError::Unavailable(..)) => {
+                    return Err(error.into());
+                }
+                // A corrupt file must not keep the later ones from being uploaded.
+                Err(error) => result = Err(self.messages.failed_read(error)),
+            }
+        }
+        result
+    }
+
+    /// Deletes the objects before their segments are forgotten, so that a crash leaves none behind.
+    async fn delete_objects(&self) -> io::Result<()> {
+        let mut deleted = Vec::new();
+        for segment in self.unneeded() {
+            self.in_store(segment, Store::delete_objects).await?;
+            deleted.push(segment.last);
+        }
+        self.forget(deleted).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,75 @@
+//! The background tasks that move messages from the log to segment files and to object storage.
+
+mod collect;
+mod plan;
+mod seal;
+
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Messages;
+use crate::segment::ErrorCounts;
+
+/// The interval at which a failed step is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The last measurement of one log's storage. Sizes are in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Usage {
+    /// Disk space of the log entries on this node.
+    pub log_bytes: u64,
+    /// Disk space of the segment files on this node.
+    pub segment_bytes: u64,
+    /// Estimated size of the retained messages, wherever they are stored.
+    pub retained_bytes: u64,
+    /// Size of the segments in object storage.
+    pub tiered_bytes: u64,
+    /// Whether this node's last attempt to write a segment file has failed.
+    pub is_sealing_failing: bool,
+    /// Whether this node's last attempt to upload, check or delete an object has failed.
+    pub is_tier_failing: bool,
+}
+
+pub(super) type SharedUsage = Mutex<Usage>;
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let task = tokio::task::spawn_blocking(work);
+    task.await.map_err(io::Error::other)?
+}
+
+impl Messages {
+    /// Returns the last measurement of this log's storage.
+    pub fn disk_usage(&self) -> Usage {
+        *self.usage()
+    }
+
+    /// Returns the counters of failed reads of segments.
+    pub fn segment_errors(&self) -> &ErrorCounts {
+        self.0.store.errors()
+    }
+
+    fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.0.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_leader(&self) -> bool {
+        self.leader().as_ref() == Some(&self.settings().node)
+    }
+}
+
+/// Returns whether a step must run because its input has changed or `interval` has passed, and
+/// records that it runs.
+fn is_due<T: PartialEq>(last: &mut Option<(T, Instant)>, input: T, interval: Duration) -> bool {
+    let is_due = last
+        .as_ref()
+        .is_none_or(|(old, at)| *old != input || at.elapsed() >= interval);
+    if is_due {
+        *last = Some((input, Instant::now()));
+    }
+    is_due
+}

@@ -1,0 +1,132 @@
+//! Seals the log, writes this node's segment files, and truncates the log afterwards.
+
+use std::io;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::plan::Log;
+use super::{RETRY_INTERVAL, blocking, is_due};
+use crate::api::Messages;
+use crate::segment::LogEntry;
+use crate::state::{Command, Segment};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval at which a step is repeated although its input has not changed.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// A measurement visits every entry. The pause after it is this many times as long.
+const PAUSE_PER_MEASUREMENT: u32 = 100;
+
+/// The input and the time of the last measurement, and of the last request for a snapshot.
+#[derive(Default)]
+struct Steps {
+    measured: Option<(u64, Instant)>,
+    snapshot: Option<(u64, Instant)>,
+}
+
+impl Messages {
+    pub(in crate::api) async fn keep_sealing(self) {
+        let mut steps = Steps::default();
+        loop {
+            let unwritten = self.state().lock().first_unwritten().copied();
+            let pause = match unwritten {
+                Some(segment) => self.write_when_ready(segment).await,
+                None => self.take_step(&mut steps).await,
+            };
+            sleep(pause).await;
+        }
+    }
+
+    /// Requests the next snapshot or seal if one is due. Returns the pause before the next step.
+    async fn take_step(&self, steps: &mut Steps) -> Duration {
+        self.usage().is_sealing_failing = false;
+        let (is_enabled, sealed, newest) = {
+            let state = self.state().lock();
+            (state.has_version_4(), state.sealed(), state.newest())
+        };
+        if !is_due(&mut steps.measured, newest, REPEAT_INTERVAL) {
+            return POLL_INTERVAL;
+        }
+        let (points, started) = (self.0.log.truncation_points().await, Instant::now());
+        let (needs_snapshot, through) = {
+            let log = Log {
+                points: &points,
+                sealed,
+                newest,
+                bytes: &|range| self.0.log.disk_bytes(range),
+                // All logs of the queue share the files of the write-ahead log.
+                segment_bytes: self.settings().segment_bytes / self.all().len() as u64,
+                is_leader: self.is_leader(),
+                is_short: self.short_of_room().0,
+            };
+            let start = points.first().map_or(newest, |start| *start);
+            self.usage().log_bytes = (log.bytes)(start + 1..newest + 1);
+            (
+                log.needs_snapshot(),
+                log.seal_through().filter(|_| is_enabled),
+            )
+        };
+        let pause =
+            (started.elapsed() * PAUSE_PER_MEASUREMENT).clamp(POLL_INTERVAL, REPEAT_INTERVAL);
+        // The request is repeated, because a backup prevents the truncation.
+        if needs_snapshot && is_due(&mut steps.snapshot, sealed, REPEAT_INTERVAL) {
+            self.0.log.shorten();
+        }
+        if let Some(through) = through {
+            match self.change(Command::Seal { through }).await {
+                Ok(_) if self.read().await => return Duration::ZERO,
+                Ok(_) => {}
+                Err(error) => tracing::debug!(%error, "cannot seal the queue's log"),
+            }
+        }
+        pause
+    }
+
+    async fn write_when_ready(&self, segment: Segment) -> Duration {
+        if !self.read().await || self.0.log.durable_index().await < segment.last {
+            return POLL_INTERVAL;
+        }
+        let written = self.write_segment(segment).await;
+        self.usage().is_sealing_failing = written.is_err();
+        if let Err(error) = written {
+            let segment = segment.last;
+            tracing::warn!(%error, segment, "cannot write a segment of the queue; its messages stay in the log");
+            return RETRY_INTERVAL;
+        }
+        Duration::ZERO
+    }
+
+    /// Writes the file of a segment. The node must have caught up with the leader: a new
+    /// member lacks the entries of segments that later commands move to the tier or remove.
+    async fn write_segment(&self, segment: Segment) -> io::Result<()> {
+        let points = self.0.log.truncation_points().await;
+        let (state, store, log) = (self.frozen(), self.0.store.clone(), self.0.log.clone());
+        let Some(runs) = state.unwritten(segment.last).cloned() else {
+            return Ok(());
+        };
+        blocking(move || {
+            let first = segment
+                .first
+                .max(points.first().map_or(0, |start| start + 1));
+            // Entries that are not commands, such as changes of membership, are skipped.
+            let entries = (first..=segment.last).filter_map(|index| {
+                let entry = log.read(index).transpose()?;
+                Some(entry.map(|(time, data)| LogEntry {
+                    index,
+                    stored_ms: state.stored_ms(index, time.0 / 1_000),
+                    data,
+                }))
+            });
+            // The log is truncated meanwhile if the segment is tiered or a snapshot is installed.
+            // The file could then lack messages.
+            let is_truncated = || first <= segment.last && log.disk_bytes(first..first + 1) == 0;
+            let truncated = std::iter::once_with(is_truncated).filter(|it| *it);
+            let entries =
+                entries.chain(truncated.map(|_| Err(io::Error::other("the log was truncated"))));
+            store.write(&segment, (&runs, &state.retained_in(segment.last)), entries)
+        })
+        .await?;
+        self.state().lock().mark_written(segment.last);
+        Ok(())
+    }
+}

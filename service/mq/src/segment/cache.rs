@@ -1,0 +1,65 @@
+//! A cache with a size limit that evicts its oldest item first.
+
+use std::collections::VecDeque;
+use std::hash::Hash;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use foldhash::HashMap;
+
+pub(crate) struct Cache<K, V> {
+    bytes_max: usize,
+    items: Mutex<Items<K, V>>,
+}
+
+struct Items<K, V> {
+    by_key: HashMap<K, V>,
+    /// The key and size of each item, the oldest first.
+    order: VecDeque<(K, usize)>,
+    bytes: usize,
+}
+
+impl<K: Copy + Eq + Hash, V: Clone> Cache<K, V> {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        let items = Items {
+            by_key: HashMap::default(),
+            order: VecDeque::new(),
+            bytes: 0,
+        };
+        Self {
+            bytes_max,
+            items: Mutex::new(items),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Items<K, V>> {
+        self.items.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn get(&self, key: &K) -> Option<V> {
+        self.lock().by_key.get(key).cloned()
+    }
+
+    pub(crate) fn add(&self, key: K, value: V, bytes: usize) {
+        let mut items = self.lock();
+        if items.by_key.insert(key, value).is_none() {
+            items.order.push_back((key, bytes));
+            items.bytes += bytes;
+        }
+        while items.bytes > self.bytes_max
+            && let Some((oldest, bytes)) = items.order.pop_front()
+        {
+            items.by_key.remove(&oldest);
+            items.bytes -= bytes;
+        }
+    }
+
+    pub(crate) fn remove(&self, key: &K) {
+        let mut items = self.lock();
+        if items.by_key.remove(key).is_some()
+            && let Some(at) = items.order.iter().position(|(other, _)| other == key)
+            && let Some((_, bytes)) = items.order.remove(at)
+        {
+            items.bytes -= bytes;
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! The layout of a segment file. Numbers are little-endian.
+//!
+//! A file is a sequence of *chunks* and a footer. Each chunk is followed by its CRC-32C, so it can
+//! be read and verified alone.
+//!
+//! 1. Blocks of messages in the encoding of log entries. Messages of the same queue are adjacent.
+//! 2. The offset index: the [`Record`] of each message, run after run.
+//! 3. The position and time index: one [`Placement`] per message, sorted by position.
+//! 4. The key index: one [`KeyRow`] per key and unique ID, sorted by checksum.
+//! 5. The [`Directory`], as JSON.
+//!
+//! Each index is a table that is divided into chunks of [`PAGE_ROWS`] rows. The footer is `u32
+//! directory bytes, "DMQ1", u32 CRC-32C of everything before`.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::state::{Name, Position, Record, Segment};
+
+pub(super) const MAGIC: [u8; 4] = *b"DMQ1";
+pub(super) const FOOTER_BYTES: u64 = 12;
+pub(super) const CHECKSUM_BYTES: u64 = 4;
+pub(super) const PAGE_ROWS: u32 = 1_024;
+/// The row or block number that means "none".
+pub(super) const NONE: u32 = u32::MAX;
+
+/// Returns the name of a segment. Its file and its objects are named after it.
+pub(super) fn name_of(segment: &Segment) -> String {
+    format!("{:020}-{}", segment.last, segment.sealed_ms)
+}
+
+/// The table of contents of a file.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Directory {
+    /// The [name](name_of) of the segment, which reveals a file that is stored under a wrong name.
+    pub(super) name: String,
+    /// Size of all messages.
+    pub(super) message_bytes: u64,
+    /// Byte offset and size of each block, without its checksum.
+    pub(super) blocks: Vec<(u64, u32)>,
+    /// The runs, sorted by topic and queue.
+    pub(super) runs: Vec<StoredRun>,
+    pub(super) records: Table,
+    pub(super) placements: Table,
+    pub(super) keys: Table,
+}
+
+/// The part of the offset index that belongs to one queue.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct StoredRun {
+    pub(super) topic: Name,
+    pub(super) queue: u32,
+    pub(super) offsets: Range<u64>,
+    /// Row of the first record.
+    pub(super) row: u32,
+}
+
+impl Directory {
+    /// Returns the run and the queue offset of a row of the offset index.
+    pub(super) fn run_of(&self, row: u32) -> Option<(&StoredRun, u64)> {
+        let later = self.runs.partition_point(|run| run.row <= row);
+        let run = self.runs.get(later.checked_sub(1)?)?;
+        let offset = run
+            .offsets
+            .start
+            .checked_add(row.checked_sub(run.row)?.into())?;
+        run.offsets.contains(&offset).then_some((run, offset))
+    }
+}
+
+/// The location of an index in its file.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Table {
+    /// Byte offset of the first page.
+    pub(super) at: u64,
+    pub(super) rows: u32,
+    /// The sort key of the first row of each page. It is empty for the offset index.
+    pub(super) first_keys: Vec<u64>,
+}
+
+impl Table {
+    /// Returns the byte offset and size of a page, without its checksum.
+    pub(super) fn page<R: Row>(&self, page: u32) -> Option<(u64, u32)> {
+        let rows = self.rows.checked_sub(page.checked_mul(PAGE_ROWS)?)?;
+        let stride = u64::from(PAGE_ROWS) * R::BYTES as u64 + CHECKSUM_BYTES;
+        let at = self.at.checked_add(u64::from(page) * stride)?;
+        (rows > 0).then_some((at, rows.min(PAGE_ROWS) * R::BYTES as u32))
+    }
+}
+
+/// A row of an index.
+pub(super) trait Row: Copy {
+    const BYTES: usize;
+
+    fn write(self, out: &mut Vec<u8>);
+
+    /// Decodes exactly [`Row::BYTES`] bytes.
+    fn read(bytes: &[u8]) -> Self;
+
+    /// Returns the value by which the table is sorted, if it is sorted.
+    fn key(self) -> Option<u64>;
+}
+
+fn u32_at(bytes: &[u8], at: usize) -> u32 {
+    u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
+}
+
+fn u64_at(bytes: &[u8], at: usize) -> u64 {
+    u64::from(u32_at(bytes, at)) | u64::from(u32_at(bytes, at + 4)) << 32
+}
+
+impl Row for Record {
+    const BYTES: usize = Record::BYTES;
+
+    fn write(self, out: &mut Vec<u8>) {
+        out.extend(self.encode());
+    }
+
+    fn read(bytes: &[u8]) -> Self {
+        Self::decode(bytes).unwrap_or_default()
+    }
+
+    fn key(self) -> Option<u64> {
+        None
+    }
+}
+
+/// The location of a message in its file, and its store time.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Placement {
+    pub(super) place: Position,
+    /// Store time in milliseconds since the Unix epoch.
+    pub(super) stored_ms: u64,
+    /// The message's row in the offset index, or [`NONE`] if it is in no run of this segment.
+    pub(super) record: u32,
+    /// The block with the message, or [`NONE`] if an earlier segment stores it.
+    pub(super) block: u32,
+    /// Byte offset of the message in its block.
+    pub(super) at: u32,
+    pub(super) bytes: u32,
+}
+
+impl Row for Placement {
+    const BYTES: usize = 32;
+
+    fn write(self, out: &mut Vec<u8>) {
+        out.extend(self.place.0.to_le_bytes());
+        out.extend(self.stored_ms.to_le_bytes());
+        for number in [self.record, self.block, self.at, self.bytes] {
+            out.extend(number.to_le_bytes());
+        }
+    }
+
+    fn read(bytes: &[u8]) -> Self {
+        Self {
+            place: Position(u64_at(bytes, 0)),
+            stored_ms: u64_at(bytes, 8),
+            record: u32_at(bytes, 16),
+            block: u32_at(bytes, 20),
+            at: u32_at(bytes, 24),
+            bytes: u32_at(bytes, 28),
+        }
+    }
+
+    fn key(self) -> Option<u64> {
+        Some(self.place.0)
+    }
+}
+
+/// The checksum of a key or a unique ID, and the position of a message that has it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct KeyRow(pub(super) u32, pub(super) Position);
+
+impl Row for KeyRow {
+    const BYTES: usize = 12;
+
+    fn write(self, out: &mut Vec<u8>) {
+        out.extend(self.0.to_le_bytes());
+        out.extend(self.1.0.to_le_bytes());
+    }
+
+    fn read(bytes: &[u8]) -> Self {
+        Self(u32_at(bytes, 0), Position(u64_at(bytes, 4)))
+    }
+
+    fn key(self) -> Option<u64> {
+        Some(self.0.into())
+    }
+}
+
+/// Returns the byte offset and size of the directory of a file with this size and footer.
+pub(super) fn directory_of(file_bytes: u64, footer: &[u8]) -> Option<(u64, u32)> {
+    if footer.len() as u64 != FOOTER_BYTES || footer[4..8] != MAGIC {
+        return None;
+    }
+    let bytes = u32_at(footer, 0);
+    let at = file_bytes.checked_sub(FOOTER_BYTES + CHECKSUM_BYTES + u64::from(bytes))?;
+    Some((at, bytes))
+}
+
+/// Fuzzes the decoders of footers, directories and rows.
+pub(crate) fn fuzz_file(data: &[u8]) {
+    fn round_trip<R: Row>(data: &[u8]) {
+        for bytes in data.chunks_exact(R::BYTES) {
+            let mut again = Vec::new();
+            R::read(bytes).write(&mut again);
+            assert_eq!(again, bytes);
+        }
+    }
+    round_trip::<Record>(data);
+    round_trip::<Placement>(data);
+    round_trip::<KeyRow>(data);
+    let footer = &data[data.len().saturating_sub(FOOTER_BYTES as usize)..];
+    let directory = directory_of(data.len() as u64, footer);
+    assert!(directory.is_none_or(|(at, bytes)| at + u64::from(bytes) < data.len() as u64));
+    if let Ok(directory) = serde_json::from_slice::<Directory>(data) {
+        for number in [0, 1, PAGE_ROWS, NONE] {
+            let _ = directory.run_of(number);
+            let _ = directory.placements.page::<Placement>(number);
+        }
+    }
+}

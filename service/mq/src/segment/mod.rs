@@ -1,0 +1,25 @@
+//! Segment files: the sealed messages with their indexes, on the local disk or in object storage.
+//!
+//! The [state](crate::state) lists the segments and keeps only a summary of each queue's part of
+//! them. A [`Store`] manages the files of one node, and a [`Reader`] combines it with the state to
+//! look up messages. Everything here is synchronous and may block, unless [`Access::Cached`] is
+//! requested. `format.rs` describes the layout of a file.
+
+mod cache;
+mod error;
+mod file;
+mod format;
+mod paced;
+mod reader;
+mod store;
+mod tier;
+mod write;
+
+pub(crate) use cache::Cache;
+pub use error::{ErrorCounts, SegmentError};
+pub use file::Access;
+pub(crate) use format::fuzz_file;
+pub use reader::{Queued, Reader};
+pub use store::Store;
+pub use tier::Tier;
+pub use write::LogEntry;

@@ -1,0 +1,233 @@
+//! Writes a segment file.
+
+use std::io::{self, Write};
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::format::{Directory, KeyRow, MAGIC, NONE, PAGE_ROWS, Placement, Row, StoredRun, Table};
+use crate::state::{Position, Record, Retained, RunRecords, part_checksums};
+
+/// Size at which a block ends.
+const BLOCK_BYTES: usize = 128 << 10;
+/// Size of the messages that are grouped by queue at a time. Because of the grouping, a consumer of
+/// one queue reads few messages of other queues.
+const WINDOW_BYTES: usize = 8 << 20;
+
+/// A log entry whose messages are written to a segment.
+#[derive(Clone, Debug)]
+pub struct LogEntry {
+    pub index: u64,
+    /// Store time in milliseconds since the Unix epoch.
+    pub stored_ms: u64,
+    /// The encoded commands.
+    pub data: Bytes,
+}
+
+/// Decides which records and messages of a segment are written.
+pub(super) struct Selection<'a> {
+    retained: &'a Retained,
+    runs: Vec<StoredRun>,
+    records: Vec<Record>,
+    /// The position of every record of the segment, with its new row or `NONE` if it is deleted.
+    rows: Vec<(Position, u32)>,
+}
+
+impl<'a> Selection<'a> {
+    pub(super) fn new(all: &[RunRecords], retained: &'a Retained) -> Self {
+        let (mut runs, mut records, mut rows) = (Vec::new(), Vec::new(), Vec::new());
+        for run in all {
+            let end = run.start + run.records.len() as u64;
+            let first = retained.queues.get(&(run.topic.clone(), run.queue));
+            let first = first.map_or(end, |first| (*first).clamp(run.start, end));
+            let (deleted, kept) = run.records.split_at((first - run.start) as usize);
+            let row = records.len() as u32;
+            rows.extend(deleted.iter().map(|record| (record.place, NONE)));
+            rows.extend(kept.iter().map(|record| record.place).zip(row..));
+            records.extend_from_slice(kept);
+            if !kept.is_empty() {
+                runs.push(StoredRun {
+                    topic: run.topic.clone(),
+                    queue: run.queue,
+                    offsets: first..end,
+                    row,
+                });
+            }
+        }
+        rows.sort();
+        Self {
+            retained,
+            runs,
+            records,
+            rows,
+        }
+    }
+
+    /// Returns `None` if a message is not kept, and otherwise its row in the offset index or `NONE`.
+    pub(super) fn keeps(&self, place: Position) -> Option<u32> {
+        let at = self.rows.binary_search_by_key(&place, |(place, _)| *place);
+        match at.ok().map(|at| self.rows[at].1) {
+            Some(row) if row != NONE => Some(row),
+            None if self.retained.has_late => Some(NONE),
+            _ => self.retained.places.contains(&place).then_some(NONE),
+        }
+    }
+}
+
+/// A destination that tracks the size and the checksum of everything written.
+struct Output<W> {
+    to: W,
+    bytes: u64,
+    checksum: u32,
+}
+
+impl<W: Write> Output<W> {
+    fn raw(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.bytes += bytes.len() as u64;
+        self.checksum = crc32c::crc32c_append(self.checksum, bytes);
+        self.to.write_all(bytes)
+    }
+
+    /// Writes a chunk, and returns its byte offset and size.
+    fn chunk(&mut self, bytes: &[u8]) -> io::Result<(u64, u32)> {
+        let at = self.bytes;
+        self.raw(bytes)?;
+        self.raw(&crc32c::crc32c(bytes).to_le_bytes())?;
+        Ok((at, u32::try_from(bytes.len()).map_err(io::Error::other)?))
+    }
+
+    fn table<R: Row>(&mut self, rows: &[R]) -> io::Result<Table> {
+        let mut table = Table {
+            at: self.bytes,
+            rows: rows.len() as u32,
+            first_keys: Vec::new(),
+        };
+        let mut bytes = Vec::new();
+        for page in rows.chunks(PAGE_ROWS as usize) {
+            table.first_keys.extend(page[0].key());
+            bytes.clear();
+            page.iter().for_each(|row| row.write(&mut bytes));
+            self.chunk(&bytes)?;
+        }
+        Ok(table)
+    }
+}
+
+/// Builds a file from the messages of a segment.
+pub(super) struct Writer<'a, W> {
+    out: Output<W>,
+    selection: Selection<'a>,
+    directory: Directory,
+    placements: Vec<Placement>,
+    keys: Vec<KeyRow>,
+    /// The messages that are not in a block yet, and the bytes of each in `window_bytes`.
+    window: Vec<(Placement, Range<usize>)>,
+    window_bytes: Vec<u8>,
+}
+
+impl<'a, W: Write> Writer<'a, W> {
+    pub(super) fn new(name: String, selection: Selection<'a>, to: W) -> Self {
+        let count = selection.records.len();
+        Self {
+            out: Output {
+                to,
+                bytes: 0,
+                checksum: 0,
+            },
+            selection,
+            directory: Directory {
+                name,
+                ..Directory::default()
+            },
+            placements: Vec::with_capacity(count),
+            keys: Vec::with_capacity(count),
+            window: Vec::new(),
+            window_bytes: Vec::with_capacity(WINDOW_BYTES),
+        }
+    }
+
+    /// Adds a message in the encoding of log entries, unless it is no longer retained.
+    pub(super) fn add(&mut self, place: Position, stored_ms: u64, part: &[u8]) -> io::Result<()> {
+        let Some(record) = self.selection.keeps(place) else {
+            return Ok(());
+        };
+        let checksums = part_checksums(part).filter(|checksum| *checksum != 0);
+        self.keys.extend(checksums.map(|it| KeyRow(it, place)));
+        let placement = Placement {
+            place,
+            stored_ms,
+            record,
+            block: NONE,
+            at: 0,
+            bytes: part.len() as u32,
+        };
+        if self.window_bytes.len() + part.len() > WINDOW_BYTES {
+            self.write_window()?;
+        }
+        let start = self.window_bytes.len();
+        self.window_bytes.extend_from_slice(part);
+        self.window.push((placement, start..start + part.len()));
+        Ok(())
+    }
+
+    fn write_window(&mut self) -> io::Result<()> {
+        self.window.sort_by_key(|(placement, _)| placement.record);
+        let (mut block, count) = (Vec::new(), self.window.len());
+        for (nth, (placement, bytes)) in self.window.drain(..).enumerate() {
+            self.placements.push(Placement {
+                block: self.directory.blocks.len() as u32,
+                at: block.len() as u32,
+                ..placement
+            });
+            block.extend_from_slice(&self.window_bytes[bytes]);
+            if block.len() >= BLOCK_BYTES || nth + 1 == count {
+                self.directory.blocks.push(self.out.chunk(&block)?);
+                block.clear();
+            }
+        }
+        self.directory.message_bytes += self.window_bytes.len() as u64;
+        self.window_bytes.clear();
+        Ok(())
+    }
+
+    /// Writes the indexes. `first_entry` is the first log entry of the segment. It is an error if
+    /// a message of a run was not added, because the file would then lose it.
+    pub(super) fn finish(mut self, first_entry: u64) -> io::Result<W> {
+        self.write_window()?;
+        let start = Position::entry(first_entry, 0);
+        for (record, row) in self.selection.records.iter().zip(0..) {
+            if record.place < start {
+                self.placements.push(Placement {
+                    place: record.place,
+                    stored_ms: 0,
+                    record: row,
+                    block: NONE,
+                    at: 0,
+                    bytes: 0,
+                });
+            }
+        }
+        let placed = self.placements.iter().filter(|it| it.record != NONE);
+        let missing = self.selection.records.len().abs_diff(placed.count());
+        if missing > 0 {
+            return Err(io::Error::other(format!(
+                "{missing} of its messages are not in the log"
+            )));
+        }
+        self.placements.sort_unstable_by_key(|it| it.place);
+        self.keys.sort_unstable();
+        self.keys.dedup();
+        let directory = serde_json::to_vec(&Directory {
+            runs: self.selection.runs,
+            records: self.out.table(&self.selection.records)?,
+            placements: self.out.table(&self.placements)?,
+            keys: self.out.table(&self.keys)?,
+            ..self.directory
+        })?;
+        let (_, bytes) = self.out.chunk(&directory)?;
+        self.out.raw(&bytes.to_le_bytes())?;
+        self.out.raw(&MAGIC)?;
+        self.out.raw(&self.out.checksum.to_le_bytes())?;
+        Ok(self.out.to)
+    }
+}

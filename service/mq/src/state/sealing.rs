@@ -1,0 +1,295 @@
+//! Sealing, which moves messages and their index from the log and from memory to segment files.
+//!
+//! 1. [`Command::Seal`] ends a range of log entries. Each queue replaces the records of that range
+//!    with one [`Run`]. The records stay in memory as an [`Unwritten`] segment.
+//! 2. Each node writes its own file of the segment and calls [`Broker::mark_written`]. Only then
+//!    does it delete the entries.
+//! 3. [`Command::Tiered`] records that a verified copy is in object storage.
+//! 4. [`Command::Forget`] removes a segment that holds no retained message.
+//!
+//! Nodes drop messages from their files without coordination. This is safe because a sealed message
+//! that nothing refers to never gets a reference again.
+//!
+//! [`Command::Seal`]: super::Command::Seal
+//! [`Command::Tiered`]: super::Command::Tiered
+//! [`Command::Forget`]: super::Command::Forget
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::broker::Broker;
+use super::command::{CommandResult, Load};
+use super::position::{Name, Position, Target};
+use super::queue::Record;
+use super::run::Run;
+
+/// A sealed range of log entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Segment {
+    /// Index of the first entry.
+    pub first: u64,
+    /// Index of the last entry. It is also the number of the segment.
+    pub last: u64,
+    /// Time of sealing, in milliseconds since the Unix epoch. It distinguishes a segment from an
+    /// earlier one with its number, which can exist after a restore.
+    pub sealed_ms: u64,
+    /// The copy in object storage, if there is one.
+    pub object: Option<Object>,
+}
+
+/// A verified copy of a segment in object storage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Object {
+    pub bytes: u64,
+    /// CRC-32C of the object without its last four bytes, which repeat this value.
+    pub checksum: u32,
+}
+
+/// The index records of one [`Run`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunRecords {
+    pub topic: Name,
+    pub queue: u32,
+    /// Offset of the first record.
+    pub start: u64,
+    pub records: Vec<Record>,
+}
+
+/// The records of a segment whose file this node has not written yet, by topic and queue.
+pub type Unwritten = Arc<Vec<RunRecords>>;
+
+/// The current location of a message's bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Location {
+    /// The message is at byte `at` of a log entry.
+    Log { index: u64, at: usize },
+    /// The message is in a segment file, under the position at which it was first stored.
+    Segment(Segment, Position),
+}
+
+/// Consecutive index records of a queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Records {
+    /// The offsets and records. The list is empty at the end of the queue.
+    InMemory(Vec<(u64, Record)>),
+    /// The records of these offsets must be read from a segment file.
+    Sealed(Segment, Range<u64>),
+}
+
+impl Broker {
+    /// Returns the index of the last sealed entry, or 0 if nothing is sealed.
+    pub fn sealed(&self) -> u64 {
+        self.head.sealed
+    }
+
+    /// Returns all segments, the oldest first.
+    pub fn segments(&self) -> impl DoubleEndedIterator<Item = &Segment> {
+        self.segments.iter().map(|(_, segment)| segment)
+    }
+
+    /// Returns the segment that contains the entry `index`.
+    pub fn segment_of(&self, index: u64) -> Option<&Segment> {
+        let (_, segment) = self.segments.iter_from(index).next()?;
+        (segment.first <= index).then_some(segment)
+    }
+
+    /// Returns the records of a segment whose file this node has not written yet.
+    pub fn unwritten(&self, segment: u64) -> Option<&Unwritten> {
+        self.unwritten.get(&segment)
+    }
+
+    /// Returns the oldest segment whose file this node has not written yet.
+    pub fn first_unwritten(&self) -> Option<&Segment> {
+        self.segments.get(self.unwritten.first_key()?)
+    }
+
+    /// Records that this node's file of a segment is durable. This is the only change of the state
+    /// that is not replicated, and no command's result depends on it.
+    pub fn mark_written(&mut self, segment: u64) {
+        self.unwritten.remove(&segment);
+    }
+
+    /// Returns the position at which a message was first stored. It differs from `place` for
+    /// retries and dead letters.
+    pub fn origin_of(&self, place: Position) -> Option<Position> {
+        match place.target() {
+            Target::Entry { .. } => Some(place),
+            Target::Copy(number) => self.copies.get(&number).map(|copy| copy.of),
+        }
+    }
+
+    /// Returns the location of a message's bytes, or `None` if they have been deleted.
+    pub fn locate(&self, place: Position) -> Option<Location> {
+        let origin = self.origin_of(place)?;
+        let Target::Entry { index, at } = origin.target() else {
+            return None;
+        };
+        if index <= self.head.sealed {
+            let segment = self.segment_of(index)?;
+            if !self.unwritten.contains_key(&segment.last) {
+                return Some(Location::Segment(*segment, origin));
+            }
+        }
+        Some(Location::Log { index, at })
+    }
+
+    /// Returns up to `count` records of a queue, from offset `from` or from the queue's start. The
+    /// result may end early, at the end of a run.
+    pub fn records(&self, topic: &str, number: u32, from: u64, count: usize) -> Records {
+        let Some(queue) = self.topic(topic).and_then(|topic| topic.queue(number)) else {
+            return Records::InMemory(Vec::new());
+        };
+        let from = from.max(queue.first());
+        let run = queue.run_at(from);
+        let Some((run, segment)) =
+            run.and_then(|run| Some((run, self.segments.get(&run.segment)?)))
+        else {
+            return Records::InMemory(queue.unsealed_from(from).take(count).collect());
+        };
+        let offsets = from..run.end.min(from.saturating_add(count as u64));
+        let unwritten = self.unwritten(run.segment).and_then(|runs| {
+            let at = runs.binary_search_by(|it| (&*it.topic, it.queue).cmp(&(topic, number)));
+            runs.get(at.ok()?)
+        });
+        match unwritten {
+            Some(run) => {
+                let records = run.records.iter().skip((from - run.start) as usize);
+                Records::InMemory(offsets.zip(records.copied()).collect())
+            }
+            None => Records::Sealed(*segment, offsets),
+        }
+    }
+
+    pub(super) fn seal(&mut self, through: u64, now_ms: u64) -> CommandResult {
+        let first = self.head.sealed + 1;
+        if !(first..self.head.index).contains(&through) {
+            return CommandResult::Done;
+        }
+        let runs = self.sealable(through);
+        for (name, group) in self.groups.clone().iter() {
+            if group.all().any(|(.., progress)| progress.is_handed()) {
+                let mut group = Arc::clone(group);
+                Arc::make_mut(&mut group).keep_sealed(&runs);
+                self.groups.insert(name.clone(), group);
+            }
+        }
+        for records in &runs {
+            let run = self.summarize(records, first..through + 1);
+            if let Some(topic) = self.topics.get_mut(&records.topic) {
+                Arc::make_mut(topic).queues[records.queue as usize].seal(run);
+            }
+        }
+        // A segment file has its own index of keys.
+        let end = Position::entry(through + 1, 0);
+        let unsealed = self.keys.unsealed_from(0).find(|(_, key)| key.place >= end);
+        let unsealed = unsealed.map_or(u64::MAX, |(offset, _)| offset);
+        self.keys.trim(unsealed, |_| {});
+        let segment = Segment {
+            first,
+            last: through,
+            sealed_ms: now_ms,
+            object: None,
+        };
+        self.segments.insert(through, segment);
+        self.unwritten.insert(through, Arc::new(runs));
+        self.head.sealed = through;
+        CommandResult::Done
+    }
+
+    /// Returns the leading unsealed records of each queue that were stored up to entry `through`.
+    /// The queues of retries and dead letters stay in memory, because commands edit them.
+    fn sealable(&self, through: u64) -> Vec<RunRecords> {
+        let end = Position::entry(through + 1, 0);
+        let is_copies = |name: &Name| name.starts_with("%RETRY%") || name.starts_with("%DLQ%");
+        let mut runs = Vec::new();
+        for (name, topic) in self.topics().filter(|(name, _)| !is_copies(name)) {
+            for (number, queue) in topic.queues() {
+                let records = queue.unsealed_from(0).map(|(_, record)| record);
+                let records: Vec<_> = records.take_while(|it| it.place < end).collect();
+                if !records.is_empty() {
+                    runs.push(RunRecords {
+                        topic: name.clone(),
+                        queue: number,
+                        start: queue.first_unsealed(),
+                        records,
+                    });
+                }
+            }
+        }
+        runs
+    }
+
+    fn summarize(&self, sealed: &RunRecords, entries: Range<u64>) -> Run {
+        let (mut oldest, mut newest, mut bytes) = (u64::MAX, 0, 0);
+        let mut late = BTreeMap::<u64, u64>::new();
+        for record in &sealed.records {
+            let index = self.oldest_of(record.place);
+            (oldest, newest) = (oldest.min(index), newest.max(index));
+            if entries.contains(&index) {
+                bytes += u64::from(record.bytes);
+            } else if let Some(segment) = self.segment_of(index) {
+                *late.entry(segment.last).or_default() += u64::from(record.bytes);
+            }
+        }
+        Run {
+            start: sealed.start,
+            end: sealed.start + sealed.records.len() as u64,
+            segment: entries.end - 1,
+            oldest,
+            newest,
+            bytes,
+            late: late.into_iter().collect(),
+        }
+    }
+
+    pub(super) fn tiered(&mut self, number: u64, object: Object) -> CommandResult {
+        // After a change of leader, two nodes may have uploaded the segment. The first copy stays.
+        if let Some(segment) = self.segments.get_mut(&number) {
+            segment.object.get_or_insert(object);
+            self.unwritten.remove(&number);
+        }
+        CommandResult::Done
+    }
+
+    pub(super) fn forget(&mut self, numbers: &[u64]) -> CommandResult {
+        for number in numbers {
+            self.segments.remove(number);
+            self.unwritten.remove(number);
+        }
+        CommandResult::Done
+    }
+
+    /// Hands sealed records to a group's pop state, unless the topic has been recreated.
+    pub(super) fn load(&mut self, load: Load) -> CommandResult {
+        let queue = self.topic(&load.topic).and_then(|it| it.queue(load.queue));
+        let run = queue.and_then(|queue| queue.run_at(load.from));
+        let end = load.from.saturating_add(load.records.len() as u64);
+        if run.is_some_and(|run| run.segment == load.segment && end <= run.end)
+            && let Some(group) = self.groups.get_mut(&load.group)
+        {
+            Arc::make_mut(group).load(&load);
+        }
+        CommandResult::Done
+    }
+
+    /// Returns whether a send-back may refer to the message at `place`, which the sender has found
+    /// at `from`. A sealed message must still be in its queue, or its bytes may be deleted.
+    pub(super) fn may_refer_to(&self, place: Position, from: Option<&(Name, u32, u64)>) -> bool {
+        let Target::Entry { index, .. } = place.target() else {
+            return true;
+        };
+        let is_queued = |(topic, number, offset): &(Name, u32, u64)| {
+            let queue = self.topic(topic).and_then(|topic| topic.queue(*number));
+            queue.is_some_and(|queue| match queue.unsealed(*offset) {
+                Some(record) => self.origin_of(record.place) == Some(place),
+                None => queue
+                    .run_at(*offset)
+                    .is_some_and(|run| (run.oldest..=run.newest).contains(&index)),
+            })
+        };
+        index > self.head.sealed || from.is_some_and(is_queued)
+    }
+}

@@ -1,0 +1,206 @@
+//! Segment files for the test log, and an object store in memory that can fail.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use diwan_mq::segment::{Access, LogEntry, Reader, SegmentError, Store, Tier};
+use diwan_mq::state::{Broker, Command, Load, Segment};
+use tempfile::TempDir;
+
+use crate::log::Log;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Fault {
+    #[default]
+    None,
+    /// Every request fails.
+    Down,
+    /// An upload is stored, but reports an error.
+    LostResponse,
+    /// An upload succeeds, but one bit of the object is wrong.
+    FlippedBit,
+    /// An upload succeeds, but the object lacks its last byte.
+    Truncated,
+}
+
+#[derive(Default)]
+pub struct MemoryTier {
+    pub objects: Mutex<BTreeMap<String, Vec<u8>>>,
+    pub fault: Mutex<Fault>,
+}
+
+impl MemoryTier {
+    fn fail_if(&self, fault: Fault) -> io::Result<()> {
+        if *self.fault.lock().unwrap() == fault {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        Ok(())
+    }
+
+    fn with<T>(&self, object: &str, read: impl FnOnce(&[u8]) -> T) -> io::Result<T> {
+        self.fail_if(Fault::Down)?;
+        let objects = self.objects.lock().unwrap();
+        Ok(read(objects.get(object).ok_or(io::ErrorKind::NotFound)?))
+    }
+}
+
+impl Tier for MemoryTier {
+    fn size(&self, object: &str) -> io::Result<u64> {
+        self.with(object, |bytes| bytes.len() as u64)
+    }
+
+    fn read(&self, object: &str, range: Range<u64>) -> io::Result<Bytes> {
+        self.with(object, |bytes| {
+            let [start, end] = [range.start, range.end].map(|at| bytes.len().min(at as usize));
+            Bytes::copy_from_slice(&bytes[start..end])
+        })
+    }
+
+    fn write(&self, object: &str, content: &mut dyn Read) -> io::Result<()> {
+        self.fail_if(Fault::Down)?;
+        let mut bytes = Vec::new();
+        content.read_to_end(&mut bytes)?;
+        match *self.fault.lock().unwrap() {
+            Fault::FlippedBit => bytes[20] ^= 1,
+            Fault::Truncated => drop(bytes.pop()),
+            _ => {}
+        }
+        self.objects.lock().unwrap().insert(object.into(), bytes);
+        self.fail_if(Fault::LostResponse)
+    }
+
+    fn delete_all(&self, directory: &str) -> io::Result<()> {
+        self.fail_if(Fault::Down)?;
+        let (mut objects, prefix) = (self.objects.lock().unwrap(), format!("{directory}/"));
+        objects.retain(|name, _| !name.starts_with(&prefix));
+        Ok(())
+    }
+}
+
+pub struct Segments {
+    pub store: Store,
+    pub tier: Arc<MemoryTier>,
+    directory: TempDir,
+}
+
+impl Default for Segments {
+    fn default() -> Self {
+        let (tier, directory) = (Arc::<MemoryTier>::default(), tempfile::tempdir().unwrap());
+        Self {
+            store: Store::new(directory.path().to_owned(), Some(tier.clone())),
+            tier,
+            directory,
+        }
+    }
+}
+
+impl Segments {
+    /// Empties the caches, as a restart does.
+    pub fn reopen(&mut self) {
+        self.store = Store::new(self.directory.path().to_owned(), Some(self.tier.clone()));
+    }
+
+    pub fn reader<'a>(&'a self, state: &'a Broker) -> Reader<'a> {
+        Reader {
+            state,
+            store: &self.store,
+            access: Access::Blocking,
+        }
+    }
+
+    pub fn files(&self) -> Vec<PathBuf> {
+        let entries = self.directory.path().read_dir().unwrap();
+        entries.map(|entry| entry.unwrap().path()).collect()
+    }
+}
+
+impl Log {
+    /// Seals all entries and writes the segment.
+    pub fn seal(&mut self) -> Segment {
+        let through = self.entries.len() as u64;
+        self.apply(Command::Seal { through });
+        while self.write_segment() {}
+        *self.state.lock().segment_of(through).unwrap()
+    }
+
+    /// Writes the oldest unwritten segment. Returns false if there is none.
+    pub fn write_segment(&mut self) -> bool {
+        let state = self.state.lock().frozen();
+        let Some(segment) = state.first_unwritten() else {
+            return false;
+        };
+        let entries = (segment.first..=segment.last).map(|index| {
+            Ok(LogEntry {
+                index,
+                stored_ms: self.times[index as usize - 1],
+                data: self.entries[index as usize - 1].clone(),
+            })
+        });
+        let (runs, retained) = (
+            state.unwritten(segment.last),
+            state.retained_in(segment.last),
+        );
+        let content = (&runs.unwrap()[..], &retained);
+        self.segments
+            .store
+            .write(segment, content, entries)
+            .unwrap();
+        self.state.lock().mark_written(segment.last);
+        true
+    }
+
+    pub fn collect(&mut self) {
+        let state = self.state.lock().frozen();
+        self.collect_as_of(&state);
+    }
+
+    /// Drops everything that `state` does not refer to. Later commands may have been applied.
+    pub fn collect_as_of(&mut self, state: &Broker) {
+        let retained = state.retained_bytes();
+        for segment in state.segments() {
+            let store = &self.segments.store;
+            if !retained.contains_key(&segment.last) {
+                if store.delete_objects(segment).is_ok() {
+                    self.apply(Command::Forget(vec![segment.last]));
+                }
+            } else if segment.object.is_none() && store.has(segment) {
+                store
+                    .rewrite(segment, &state.retained_in(segment.last), u64::MAX)
+                    .unwrap();
+            }
+        }
+        self.segments.store.sweep(&self.state.lock()).unwrap();
+    }
+
+    /// Uploads a segment and returns its new description.
+    pub fn upload(&mut self, segment: &Segment) -> Result<Segment, SegmentError> {
+        let (object, segment) = (self.segments.store.upload(segment)?, segment.last);
+        self.apply(Command::Tiered { segment, object });
+        Ok(*self.state.lock().segment_of(segment).unwrap())
+    }
+
+    /// Loads up to `count` records of a queue of topic `t`, if the group's next pop needs them.
+    pub fn load(&mut self, group: &str, number: u32, count: usize) {
+        let state = self.state.lock().frozen();
+        let queue = state.topic("t").unwrap().queue(number).unwrap();
+        let progress = state.group(group).and_then(|it| it.progress("t", number));
+        if let Some(from) = progress.and_then(|progress| progress.to_load(queue, 1)) {
+            let records = self
+                .segments
+                .reader(&state)
+                .records("t", number, from, count);
+            self.apply(Command::Load(Load {
+                group: group.into(),
+                topic: "t".into(),
+                queue: number,
+                segment: queue.run_at(from).unwrap().segment,
+                from,
+                records: records.unwrap().into_iter().map(|(_, it)| it).collect(),
+            }));
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Attachments: files that the state of a group refers to, next to its snapshots.
+//!
+//! Only a group that retains its entries has attachments. It moves data from its log into them, so
+//! that the log can be truncated. A member copies the attachments that it lacks before it installs a
+//! snapshot, and a backup includes them. A member that has caught up therefore has all data.
+//!
+//! The state machine must follow these rules:
+//!
+//! - A file ends with the little-endian CRC-32C of the bytes before it.
+//! - A file appears under its name only when it is complete. Names that start with a dot are
+//!   ignored, so they can be used for unfinished files.
+//! - Files of the same name are interchangeable between members. A file may be replaced only by a
+//!   smaller one that lacks nothing that the state still needs.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use diwan_raft::PeerId;
+
+use crate::directory::create_durably;
+use crate::error::FetchError;
+use crate::node::Node;
+use crate::snapshot::{self, DataFile};
+
+/// Name of the directory of attachments in a group's directory.
+pub(crate) const DIRECTORY: &str = "attached";
+/// Prefix of the file name that requests a list. The last name of the previous page follows it.
+pub(crate) const LIST: &str = "diwan.attachments/";
+/// Prefix of the file name that requests an attachment. Its size, a slash and its name follow it.
+pub(crate) const FILE: &str = "diwan.attachment/";
+/// Maximum number of attachments in one page of the list.
+const PAGE_MAX: usize = 10_000;
+/// The error code with which releases without attachments reject a request for the list.
+const NO_SUCH_FILE: i32 = 1014;
+
+/// The size of each attachment, by name.
+type Sizes = BTreeMap<String, u64>;
+
+fn is_valid(name: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    !name.is_empty() && !name.starts_with('.') && name.bytes().all(is_plain)
+}
+
+/// Lists the attachments in a group's directory.
+pub(crate) fn list(group: &Path) -> io::Result<Sizes> {
+    let mut sizes = Sizes::new();
+    // One pass can miss a file that is replaced while the directory is read.
+    for _ in 0..2 {
+        let entries = match fs::read_dir(group.join(DIRECTORY)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => break,
+            entries => entries?,
+        };
+        for entry in entries {
+            let entry = entry?;
+            let name = entry.file_name().into_string().unwrap_or_default();
+            match entry.metadata() {
+                Ok(metadata) if is_valid(&name) => drop(sizes.insert(name, metadata.len())),
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+    }
+    Ok(sizes)
+}
+
+/// Encodes the page of the list that follows the name `after`. Each line is `SIZE/NAME`.
+pub(crate) fn page(group: &Path, after: &str) -> io::Result<Bytes> {
+    let sizes = list(group)?.into_iter().filter(|(name, _)| **name > *after);
+    let lines = sizes.map(|(name, size)| format!("{size}/{name}\n"));
+    Ok(lines.take(PAGE_MAX).collect::<String>().into())
+}
+
+fn parse(line: &str) -> io::Result<(&str, u64)> {
+    let parts = line.split_once('/').filter(|(_, name)| is_valid(name));
+    let parsed = parts.and_then(|(size, name)| Some((name, size.parse().ok()?)));
+    parsed.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "invalid attachment name"))
+}
+
+/// Opens the attachment `SIZE/NAME`. The size tells a file from its replacement.
+pub(crate) fn open(group: &Path, wanted: &str) -> io::Result<File> {
+    let (name, size) = parse(wanted)?;
+    let file = File::open(group.join(DIRECTORY).join(name))?;
+    if file.metadata()?.len() == size {
+        Ok(file)
+    } else {
+        Err(io::Error::other(format!("{name} has been replaced")))
+    }
+}
+
+/// A transfer of attachments from the member that offers a snapshot.
+pub(crate) struct Transfer<'a> {
+    pub(crate) place: usize,
+    pub(crate) from: &'a PeerId,
+    pub(crate) reader: i64,
+    /// The directory of the group on this node.
+    pub(crate) group: PathBuf,
+    /// The directory of the unfinished snapshot, which is deleted after a failure.
+    pub(crate) temporary: PathBuf,
+}
+
+impl Node {
+    /// Downloads the attachments that this node lacks, and adds their size to `bytes`. Complete
+    /// files are kept after a failure, so the next attempt resumes.
+    pub(crate) async fn pull_attachments(
+        self: &Rc<Self>,
+        transfer: Transfer<'_>,
+        bytes: &mut u64,
+    ) -> Result<(), FetchError> {
+        let group = transfer.group.clone();
+        let own = self.files(move || list(&group)).await??;
+        let mut offered = self.pull_list(&transfer).await?;
+        let mut wanted: Vec<String> = offered.keys().cloned().collect();
+        wanted.retain(|name| !own.contains_key(name));
+        while let Some(name) = wanted.pop() {
+            let Some(&size) = offered.get(&name) else {
+                continue;
+            };
+            match self.pull_attachment(&transfer, &name, size, *bytes).await {
+                Ok(()) => *bytes += size,
+                // The sender may have deleted or replaced the file since it was listed.
+                Err(error @ FetchError::Refused { .. }) => {
+                    offered = self.pull_list(&transfer).await?;
+                    if offered.get(&name) == Some(&size) {
+                        return Err(error);
+                    }
+                    wanted.push(name);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    async fn pull_list(self: &Rc<Self>, transfer: &Transfer<'_>) -> Result<Sizes, FetchError> {
+        let mut sizes = Sizes::new();
+        loop {
+            let known = sizes.len();
+            let request = format!("{LIST}{}", sizes.keys().next_back().map_or("", |it| it));
+            let page = self.piece(transfer.from, transfer.reader, &request, 0, 1);
+            let page = match page.await {
+                Err(FetchError::Refused { code, .. }) if code == NO_SUCH_FILE => Bytes::new(),
+                page => page?.0,
+            };
+            for line in String::from_utf8_lossy(&page).lines() {
+                let (name, size) = parse(line)?;
+                sizes.insert(name.to_owned(), size);
+            }
+            if sizes.len() - known < PAGE_MAX {
+                return Ok(sizes);
+            }
+        }
+    }
+
+    async fn pull_attachment(
+        self: &Rc<Self>,
+        transfer: &Transfer<'_>,
+        name: &str,
+        size: u64,
+        before: u64,
+    ) -> Result<(), FetchError> {
+        let part = transfer.temporary.join("attachment");
+        let path = part.clone();
+        let file = self.files(move || DataFile::at(&path)).await??;
+        let (request, from) = (format!("{FILE}{size}/{name}"), transfer.from);
+        let pulled = self.pull_data(
+            transfer.place,
+            from,
+            transfer.reader,
+            &request,
+            file,
+            before,
+        );
+        let (sum, _) = pulled.await?;
+        // Any bytes that are followed by their own checksum have this checksum.
+        let intact = crc32c::crc32c(&0u32.to_le_bytes());
+        if sum != intact {
+            tracing::error!(%from, name, "the member's copy of this file is corrupt");
+            let (wanted, found) = (snapshot::text_of(intact), snapshot::text_of(sum));
+            return Err(FetchError::Checksum { wanted, found });
+        }
+        let (directory, name) = (transfer.group.join(DIRECTORY), name.to_owned());
+        let keep = move || {
+            create_durably(&directory)?;
+            fs::rename(part, directory.join(name))?;
+            File::open(directory)?.sync_all()
+        };
+        Ok(self.files(keep).await??)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_cannot_name_a_file_outside_the_directory() {
+        assert_eq!(parse("7/00-a.seg").ok(), Some(("00-a.seg", 7)));
+        for line in ["", "7", "7/", "x/a", "7/..", "7/../a", "7/a/b", "7/.part"] {
+            assert!(parse(line).is_err(), "{line}");
+        }
+    }
+}

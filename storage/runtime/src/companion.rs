@@ -1,0 +1,176 @@
+//! A second event loop for the groups that must not delay the others.
+//!
+//! The *companion* is a [`Node`] on its own thread, with its own write-ahead log, memory budget and
+//! outgoing connections. It has no listener. The main node reads all incoming connections, checks
+//! their access, and passes on the requests for the companion's groups. The messages are the same,
+//! so a cluster can mix nodes with and without a companion.
+
+use std::collections::{BTreeSet, HashSet};
+use std::rc::{Rc, Weak};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc as std_mpsc};
+use std::time::Duration;
+
+use diwan_net::Workers;
+use diwan_raft::PeerId;
+use diwan_wal::GroupId;
+use tokio::sync::mpsc;
+
+use crate::dial::Dialing;
+use crate::directory::DataDirectory;
+use crate::error::StartError;
+use crate::node::{Node, Task, without_cluster};
+use crate::start::{Seed, group_id};
+
+/// Interval at which the companion publishes the members of its groups.
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// State that both threads of a node use.
+pub(crate) struct Shared {
+    /// Lock on the data directory. It is released after the logs are closed.
+    directory: Mutex<DataDirectory>,
+    /// Whether a group on either thread has started a log.
+    pub(crate) has_log: AtomicBool,
+    companion_members: Mutex<BTreeSet<PeerId>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Shared {
+    pub(crate) fn new(directory: DataDirectory) -> Arc<Self> {
+        Arc::new(Self {
+            directory: Mutex::new(directory),
+            has_log: AtomicBool::new(false),
+            companion_members: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn directory(&self) -> MutexGuard<'_, DataDirectory> {
+        lock(&self.directory)
+    }
+
+    /// Returns the nodes that are members of the companion's groups.
+    pub(crate) fn companion_members(&self) -> MutexGuard<'_, BTreeSet<PeerId>> {
+        lock(&self.companion_members)
+    }
+}
+
+/// A thread-safe handle to the companion.
+#[derive(Clone)]
+pub(crate) struct Companion {
+    pub(crate) tasks: mpsc::UnboundedSender<Task>,
+    groups: Arc<HashSet<GroupId>>,
+}
+
+impl Companion {
+    pub(crate) fn new(seed: &Seed) -> Self {
+        let groups = seed.groups.iter().map(|(group, ..)| group_id(&group.name));
+        Self {
+            tasks: seed.tasks.clone(),
+            groups: Arc::new(groups.collect()),
+        }
+    }
+
+    pub(crate) fn hosts_id(&self, group: GroupId) -> bool {
+        self.groups.contains(&group)
+    }
+
+    /// Returns whether the companion hosts a group. The name may have a cluster suffix.
+    pub(crate) fn hosts(&self, group: &str) -> bool {
+        self.hosts_id(group_id(group)) || self.hosts_id(group_id(without_cluster(group)))
+    }
+
+    pub(crate) fn run(&self, task: impl FnOnce(&Rc<Node>) + Send + 'static) {
+        // A task for a stopped node is dropped, like the requests on its connections.
+        let _ = self.tasks.send(Box::new(task));
+    }
+}
+
+/// A companion that is loading its snapshots. Its groups start when `begin` is called.
+pub(crate) struct Starting {
+    workers: Workers,
+    companion: Option<Companion>,
+    loaded: std_mpsc::Receiver<Result<(), StartError>>,
+}
+
+impl Starting {
+    pub(crate) fn spawn(
+        seed: Seed,
+        todo: mpsc::UnboundedReceiver<Task>,
+    ) -> Result<Self, StartError> {
+        let workers = Workers::start("diwan-entries", Some(1)).map_err(|error| StartError::Io {
+            what: "cannot start the thread for retained entries".to_owned(),
+            error,
+        })?;
+        let companion = Some(Companion::new(&seed));
+        let (sender, loaded) = std_mpsc::channel();
+        workers.spawn(0, async move || match Node::new(seed) {
+            Ok(node) => {
+                let _ = sender.send(Ok(()));
+                node.run(todo).await;
+            }
+            Err(error) => drop(sender.send(Err(error))),
+        });
+        Ok(Self {
+            workers,
+            companion,
+            loaded,
+        })
+    }
+
+    /// Waits until the snapshots are loaded, and starts the groups.
+    pub(crate) fn begin(mut self, dialing: Dialing) -> Result<(), StartError> {
+        self.loaded.recv().map_err(|_| StartError::Io {
+            what: "the thread for retained entries".to_owned(),
+            error: std::io::Error::other("exited unexpectedly"),
+        })??;
+        let workers = self.workers.clone();
+        if let Some(companion) = self.companion.take() {
+            companion.run(move |node| node.begin(workers, dialing));
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Starting {
+    fn drop(&mut self) {
+        if let Some(companion) = &self.companion {
+            companion.run(|node| node.stop());
+        }
+    }
+}
+
+impl Node {
+    /// Returns the companion if it hosts `group`.
+    pub(crate) fn companion_of(&self, group: &str) -> Option<&Companion> {
+        self.companion.as_ref().filter(|it| it.hosts(group))
+    }
+
+    /// Runs `task` on the thread that hosts `group`.
+    pub(crate) fn on_thread_of(
+        self: &Rc<Self>,
+        group: &str,
+        task: impl FnOnce(&Rc<Self>) + Send + 'static,
+    ) {
+        match self.companion_of(group) {
+            Some(companion) => companion.run(task),
+            None => task(self),
+        }
+    }
+
+    /// Shows the members of the companion's groups to the main node's address filter.
+    pub(crate) fn publish_members(&self) {
+        if self.main.is_some() {
+            *self.shared.companion_members() = self.group_members();
+        }
+    }
+}
+
+/// Publishes the members periodically, until the companion stops.
+pub(crate) async fn keep_publishing(node: Weak<Node>) {
+    while node.upgrade().map(|it| it.publish_members()).is_some() {
+        tokio::time::sleep(PUBLISH_INTERVAL).await;
+    }
+}
