@@ -340,8 +340,9 @@ fn a_new_node_that_pauses_is_added_to_every_group() {
     send_signal(new.child.id(), "-STOP");
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            // A leader gives up on a new member after two election timeouts, which is 0.8 s.
-            std::thread::sleep(Duration::from_secs(3));
+            // A leader abandons a new member after two election timeouts, which is 0.8 s. The
+            // connection to that member fails after two heartbeats, which is up to 4 s.
+            std::thread::sleep(Duration::from_secs(5));
             send_signal(new.child.id(), "-CONT");
         });
         first.done(&["cluster", "add", &new.name()]);

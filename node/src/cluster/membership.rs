@@ -220,14 +220,18 @@ async fn add_member(
             Err(why) => why,
         };
         let remaining = wait.saturating_sub(started.elapsed());
+        let probed = Instant::now();
         let reports = probe(node, [&new.to_string()], remaining.max(PROBE_TIMEOUT)).await;
+        // A node that is not running rejects the connection immediately. The connection to a node
+        // that pauses fails only after several heartbeats, and that node may still continue.
+        let may_continue = probed.elapsed() >= PROBE_TIMEOUT && started.elapsed() < wait;
         // Nodes that run an earlier release do not report their groups.
         let reason = reports.into_values().find_map(|report| match report {
             Ok(it) if it.histories.is_empty() || it.histories.contains_key(&request.group) => None,
             Ok(_) => Some(format!(
                 "the role that uses this group is disabled on {new}; run `diwan status` on that node"
             )),
-            Err(why) => Some(why),
+            Err(why) => (!may_continue).then_some(why),
         });
         if let Some(reason) = reason {
             return Err(format!("{why} ({reason})"));
