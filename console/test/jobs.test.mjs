@@ -152,5 +152,40 @@ INSERT INTO xxl_job_info (id, job_group, job_desc, schedule_type, schedule_conf,
   assert.deepEqual(await imported(), []);
 });
 
+test("a workflow is created, drawn, approved and continued after a failure", async (page) => {
+  const steps = [
+    { name: "load", job: "poll", params: MARKUP },
+    { name: "sign-off", approval: true, after: ["load"] },
+    { name: "empty", job: "poll", after: ["load"], when: { step: "load", equals: "" } },
+    { name: "book", job: "settle", after: ["sign-off"] },
+    { name: "report", job: "poll", after: ["book", "empty"], params: "booked ${book}" },
+  ];
+  await open(page, "/workflows");
+  let dialog = await openDialog(page, "Create workflow");
+  await dialog.getByLabel("Name", { exact: true }).fill("close");
+  await dialog.getByRole("button", { name: "Create" }).click();
+  await shows(dialog.getByRole("alert"), "does not exist");
+  await fillEditor(dialog, "Definition", JSON.stringify({ steps }));
+  await submit(dialog);
+  await page.waitForURL(/#\/jobs\/close/);
+  await submit(await openDialog(page, "Run now"));
+  await page.waitForURL(/#\/runs\/\d+/);
+  const id = page.url().split("/").at(-1);
+
+  const box = (name) => page.getByRole("group", { name: "Diagram" }).getByRole("listitem").filter({ hasText: name });
+  await shows(box("sign-off"), "Needs approval");
+  await shows(box("empty"), "Not selected");
+  await shows(row(page, "load"), MARKUP);
+  await submit(await openDialog(row(page, "sign-off"), "Approve"));
+  await shows(box("book"), "Failed");
+  await checkPages(page, ["/workflows", "/jobs/close?tab=steps", `/runs/${id}`]);
+  await open(page, `/runs/${id}`);
+  dialog = await openDialog(row(page, "book"), "Skip");
+  await dialog.getByLabel("Result").fill("by hand");
+  await submit(dialog);
+  await shows(box("report"), "Succeeded");
+  assert.equal((await node.get(`/job/v1/runs/${id}`)).message, "booked by hand");
+});
+
 test("the pages of jobs are accessible", (page) =>
   checkPages(page, ["/jobs", "/jobs/settle?tab=definition", "/runs", `/runs/${failed.id}`, "/executors"]));

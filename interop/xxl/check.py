@@ -175,7 +175,8 @@ def broadcast():
 def failover():
     """The first address is that of an executor which has gone."""
     job = put("failover", "tick", route="FAILOVER")
-    address = "http://127.0.0.1:1/"
+    # Release 2.1 registers without a scheme, and such an address sorts first.
+    address = "127.0.0.1:1"
     register(address)
     trigger(job)
     found = runs(job)

@@ -8,6 +8,8 @@
 
   <properties>
     <xxl.version>3.3.2</xxl.version>
+    <!-- Release 2.1 has another API for handlers, and needs src/release21/java. -->
+    <xxl.sources>src/main/java</xxl.sources>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
@@ -28,6 +30,7 @@
   <build>
     <!-- One folder a version, so that several can be built side by side. -->
     <directory>${project.basedir}/target/${xxl.version}</directory>
+    <sourceDirectory>${xxl.sources}</sourceDirectory>
     <plugins>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>

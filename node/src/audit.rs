@@ -21,6 +21,7 @@ use diwan_admin::ListQuery;
 use diwan_admin::node::{AuditEntry, AuditLog};
 use diwan_auth::Principal;
 use diwan_nacos::Parameters;
+use diwan_role::NotDone;
 use diwan_runtime::NodeClock;
 use jiff::Timestamp;
 
@@ -43,7 +44,7 @@ const READ_ONLY: [&str; 5] = [
     "/saga/v1/check",
 ];
 /// Request parameters that identify the changed object. Only these are recorded.
-const NAMES: [&str; 22] = [
+const NAMES: [&str; 26] = [
     "namespaceId",
     "tenant",
     "groupName",
@@ -66,6 +67,10 @@ const NAMES: [&str; 22] = [
     "resourceId",
     "tableName",
     "pk",
+    "id",
+    "ids[]",
+    "jobGroup",
+    "appname",
 ];
 
 /// Handle to the audit log for one listening port. Cheap to clone.
@@ -191,10 +196,6 @@ impl Audit {
         }
     }
 }
-
-/// Marks a response that has status 200 but whose body reports that the change failed.
-#[derive(Clone)]
-pub(crate) struct NotDone;
 
 /// Guard for a change in progress.
 ///
@@ -328,7 +329,12 @@ impl Audit {
         unanswered.0.take();
         // A role's port identifies the user only in the response.
         let known = known.or_else(|| user(response.extensions()));
-        let refused = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN];
+        let refused = [
+            StatusCode::UNAUTHORIZED,
+            StatusCode::FORBIDDEN,
+            // XXL-JOB redirects to its login page.
+            StatusCode::FOUND,
+        ];
         if known.is_none() && refused.contains(&response.status()) {
             // Rejected anonymous requests are not recorded, so that they cannot push real entries
             // out of the log.

@@ -16,8 +16,8 @@ use diwan_runtime::{LogClock, Node, NodeClock, NodeHandle, ServiceReply};
 use tokio::sync::oneshot;
 
 use super::admin::{Admin, stopped};
-use super::audit::NotDone;
 use super::settings::Clock;
+use diwan_role::NotDone;
 
 /// RPC class name of a clock repair request. The request body is the name of the log, and the
 /// response is a JSON `Result<(), String>`.

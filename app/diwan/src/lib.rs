@@ -35,6 +35,10 @@
 #[doc = include_str!("../../../docs/tx.md")]
 struct Transactions;
 
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/job-handlers.md")]
+struct Jobs;
+
 /// Rate limiting and circuit breaking with Sentinel rules.
 pub mod guard {
     pub use diwan_guard::*;
@@ -65,6 +69,10 @@ pub mod raft {
 pub use diwan_boot as boot;
 pub use diwan_hessian as hessian;
 pub use diwan_hessian_derive::FacadeHessian as Hessian;
+#[cfg(feature = "job")]
+pub use diwan_job as job;
+#[cfg(feature = "job")]
+pub use diwan_macros::job;
 #[cfg(feature = "boot")]
 pub use diwan_macros::main;
 pub use diwan_macros::{guarded, service, traced, transactional};

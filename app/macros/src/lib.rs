@@ -4,11 +4,13 @@
 //! - `#[diwan::transactional]` runs an async function in a distributed transaction.
 //! - `#[diwan::guarded]` applies rate limits and circuit breakers to a function.
 //! - `#[diwan::traced]` records each call of a function as a span.
+//! - `#[diwan::job]` makes a function the handler of scheduled jobs.
 //! - `#[diwan::main]` generates `main` from an application's start function.
 
 #![warn(missing_docs)]
 
 mod guarded;
+mod job;
 mod main_function;
 mod method;
 mod service;
@@ -108,6 +110,26 @@ pub fn traced(arguments: TokenStream, item: TokenStream) -> TokenStream {
 pub fn transactional(arguments: TokenStream, item: TokenStream) -> TokenStream {
     let item = parse_macro_input!(item as ItemFn);
     transactional::expand(arguments.into(), item)
+        .unwrap_or_else(|error| error.to_compile_error())
+        .into()
+}
+
+/// Makes a function the handler of scheduled jobs. It has the function's name, unless one is given.
+///
+/// The first parameter is the `diwan::job::Run`. The macro replaces the function with one that takes
+/// the other parameters and returns a `diwan::job::Handler`. Each run receives clones of them. A
+/// function that is not async runs on a thread for blocking work.
+///
+/// ```text
+/// #[diwan::job("settle")]
+/// async fn settle(run: Run, db: Db) -> Result<String, DbError> { ... }
+///
+/// Executor::builder("bank").handler(settle(db)).start().await?
+/// ```
+#[proc_macro_attribute]
+pub fn job(arguments: TokenStream, item: TokenStream) -> TokenStream {
+    let item = parse_macro_input!(item as ItemFn);
+    job::expand(arguments.into(), item)
         .unwrap_or_else(|error| error.to_compile_error())
         .into()
 }

@@ -9,7 +9,8 @@ use diwan_terminal::read_text;
 
 use crate::open_api::{Credentials, Server};
 use crate::rocketmq::RocketMqArguments;
-use crate::{Error, apollo, nacos, rocketmq};
+use crate::xxl_job::{DatabaseLogin, XxlJobArguments};
+use crate::{Error, apollo, nacos, rocketmq, xxl_job};
 
 /// The arguments of `diwan migrate`.
 #[derive(Args)]
@@ -26,6 +27,8 @@ enum Source {
     Apollo(ApolloArguments),
     /// Copy the topics, groups and ACLs of a running RocketMQ, or show what its brokers still hold
     Rocketmq(RocketMqArguments),
+    /// Import the jobs and executor groups of XXL-JOB's database, or of a dump of it
+    XxlJob(XxlJobArguments),
 }
 
 #[derive(Args)]
@@ -74,7 +77,7 @@ pub(crate) struct ApolloArguments {
     pub(crate) target: Target,
 }
 
-fn admin_address(text: &str) -> Result<Address, AddressError> {
+pub(crate) fn admin_address(text: &str) -> Result<Address, AddressError> {
     Address::parse(text, 8790)
 }
 
@@ -144,13 +147,19 @@ impl Migrate {
     /// Runs the migration and prints its findings. Returns false if the target still lacks
     /// something that the source has. With `--follow`, it returns only if the first copy fails.
     ///
+    /// The caller supplies `read_database` because the MySQL client is in a higher layer.
+    ///
     /// # Errors
     /// An argument or file is invalid, or a server has failed.
-    pub async fn execute(self) -> Result<bool, Error> {
+    pub async fn execute(
+        self,
+        read_database: impl AsyncFnOnce(DatabaseLogin) -> Result<diwan_xxl::Database, String>,
+    ) -> Result<bool, Error> {
         match self.source {
             Source::Nacos(arguments) => nacos::run(&arguments).await,
             Source::Apollo(arguments) => apollo::run(&arguments).await,
             Source::Rocketmq(arguments) => rocketmq::run(&arguments).await,
+            Source::XxlJob(arguments) => xxl_job::run(&arguments, read_database).await,
         }
     }
 }

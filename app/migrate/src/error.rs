@@ -52,6 +52,14 @@ pub enum Error {
     SameBrokerName(String),
     #[error("nothing was copied: {}: {}", .0.display(), .1)]
     AclFile(PathBuf, crate::rocketmq::AclFileError),
+    #[error("nothing was imported from {0}: {1}")]
+    XxlJob(String, diwan_xxl::ImportError),
+    #[error("cannot read the database {0}: {1}")]
+    Database(String, String),
+    #[error("the database {0} has not responded within two minutes")]
+    DatabaseTimeout(String),
+    #[error("the source must be a file, or a mysql:// URL for `diwan migrate xxl-job --from`")]
+    NotMySql,
 }
 
 impl Error {

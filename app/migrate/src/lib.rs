@@ -2,7 +2,8 @@
 //!
 //! [`Migrate`] has the arguments and runs the command. A migration first reads both sides and makes
 //! a plan, so a source that fails halfway causes no change. It reaches both sides through the
-//! protocol of Nacos or RocketMQ, which also lets it copy in the opposite direction.
+//! protocol of Nacos or RocketMQ, which also lets it copy in the opposite direction. The jobs
+//! of XXL-JOB are read from its database instead.
 
 mod apollo;
 mod command;
@@ -14,6 +15,8 @@ mod nacos;
 mod open_api;
 mod report;
 mod rocketmq;
+mod xxl_job;
 
 pub use command::Migrate;
 pub use error::Error;
+pub use xxl_job::{DatabaseLogin, import_jobs, read_xxl_dump};

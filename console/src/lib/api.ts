@@ -32,6 +32,13 @@ export interface AlertList {
   warnings: string[];
 }
 
+/** The result of pausing or resuming all jobs. */
+export interface AllJobsChanged {
+  changed: number;
+  /** The number of jobs that were not resumed, because they were stopped in XXL-JOB. */
+  stopped: number;
+}
+
 /** The body of every unsuccessful response. */
 export interface ApiError {
   /** Human-readable description of the error. Its wording may change between releases. */
@@ -357,10 +364,12 @@ export interface DueTimes {
   next: number[];
 }
 
-/** The jobs in a dump of XXL-JOB's database. */
+/** The contents of a dump of XXL-JOB's database. */
 export interface DumpedJobs {
-  /** The definitions with their names, in the form that `PUT` accepts. */
-  jobs: unknown[];
+  groups: ExecutorGroup[];
+  jobs: ImportedJob[];
+  /** One sentence for each part of the database that was left out or changed. */
+  notes: string[];
   /** The names of the jobs that exist already. */
   existing: string[];
 }
@@ -410,6 +419,25 @@ export interface Evaluation {
 export interface Executor {
   app: string;
   address: string;
+  /** Whether the address is listed in the application's group, instead of being registered. */
+  is_static?: boolean;
+}
+
+/** The settings of an application's executors. */
+export interface ExecutorGroup {
+  /** XXL-JOB's `jobGroup`. `PUT` ignores it. */
+  id: number;
+  /** The application. `PUT` takes it from the path. */
+  app: string;
+  title: string;
+  /** The URLs of the executors. If there are any, registrations are ignored. */
+  addresses: string[];
+}
+
+export interface ExecutorGroupList {
+  groups: ExecutorGroup[];
+  more: boolean;
+  total: number | null;
 }
 
 export interface ExecutorList {
@@ -579,6 +607,56 @@ export interface Identity {
   has_password: boolean;
 }
 
+/** A job of XXL-JOB. `PUT` also accepts this type. */
+export interface ImportedJob {
+  name: string;
+  id: number;
+  /** The application whose executors run the job. */
+  app: string;
+  handler: string;
+  params: string;
+  schedule: JobSchedule;
+  misfire: Misfire;
+  route: Route;
+  block: Block;
+  /** The executor stops a run after this time. 0 means no limit. */
+  timeout_ms: number;
+  retries: number;
+  /** The delay before a retry. */
+  retry_ms: number;
+  on_unknown: OnUnknown;
+  /** The jobs that run after this one has succeeded. */
+  children: string[];
+  /** The URL that is notified of failed, lost and late runs, in addition to the receivers of */
+  alarm?: string | null;
+  /** The email addresses that are notified of failed, lost and late runs. */
+  alarm_emails?: string[];
+  script?: JobScript | null;
+  /** XXL-JOB's `jobDesc`. If it is empty, XXL-JOB's API reports the name instead. */
+  description?: string;
+  /** The person who is responsible for the job. */
+  author?: string;
+  /** A job with steps is a workflow. It has no application and no handler. */
+  steps?: WorkflowStep[];
+  /** Whether the job is stopped in XXL-JOB. */
+  paused: boolean;
+  created?: number | null;
+  /** The time of the script's last change. An executor kills a running script if it changes. */
+  script_changed?: number | null;
+  /** One due time of a fixed rate. The job keeps this phase. */
+  phase?: number | null;
+}
+
+export interface ImportedJobResult {
+  name: string;
+  id: number;
+  /** Whether a job of this name existed. */
+  replaced: boolean;
+  paused: boolean;
+  /** Whether the job was stopped in XXL-JOB, or its schedule has expired. */
+  stopped: boolean;
+}
+
 export interface InstanceList {
   instances: InstanceView[];
   more: boolean;
@@ -625,11 +703,21 @@ export interface Job {
   children: string[];
   /** The URL that is notified of failed, lost and late runs, in addition to the receivers of */
   alarm?: string | null;
+  /** The email addresses that are notified of failed, lost and late runs. */
+  alarm_emails?: string[];
   script?: JobScript | null;
+  /** XXL-JOB's `jobDesc`. If it is empty, XXL-JOB's API reports the name instead. */
+  description?: string;
+  /** The person who is responsible for the job. */
+  author?: string;
+  /** A job with steps is a workflow. It has no application and no handler. */
+  steps?: WorkflowStep[];
   name: string;
   id: number;
   version: number;
   paused: boolean;
+  /** Whether the job was stopped in XXL-JOB or through its API. Resuming all jobs skips it. */
+  stopped?: boolean;
   /** The next due times. */
   next: number[];
   /** The number of runs without a result. */
@@ -647,6 +735,14 @@ export interface Job {
 /** The result of `pause` and `resume`. */
 export interface JobChanged {
   done: number;
+}
+
+export interface JobImportResult {
+  jobs: ImportedJobResult[];
+  /** The number of executor groups. */
+  groups: number;
+  /** One sentence for each part of the database that was left out or changed. */
+  notes: string[];
 }
 
 /** A page of jobs. */
@@ -1509,6 +1605,10 @@ export interface Run {
   params: string | null;
   /** The ID of the run's trace. The trace exists only if tracing is on. */
   trace: string;
+  /** Whether this is a run of a workflow. */
+  has_steps?: boolean;
+  /** The run of the workflow that started this run as one of its steps. */
+  parent?: number | null;
 }
 
 export interface RunList {
@@ -1856,6 +1956,35 @@ export interface SpanLink {
   span: string;
 }
 
+/** A condition on the result of a step. All its parts must hold. */
+export interface StepCondition {
+  /** One of the steps in `after`. */
+  step: string;
+  /** Requires that the step has failed. Otherwise it must not have failed. */
+  failed?: boolean;
+  equals?: string | null;
+  not_equals?: string | null;
+  contains?: string | null;
+}
+
+export type StepState = "RUNNING" | "AWAITING_APPROVAL" | "SUCCEEDED" | "WAITING" | "FAILED" | "UNKNOWN" | "SKIPPED" | "NOT_SELECTED";
+
+/** The progress of one step in a run of a workflow. */
+export interface StepStatus {
+  step: WorkflowStep;
+  state: StepState;
+  /** The handler's result, or the reason for the failure. */
+  result: string;
+  /** The last action of an operator, with the operator's name and comment. */
+  note: string;
+  /** The newest run of the step's job. */
+  run: number | null;
+  /** The number of times that the step has started. Automatic retries do not count. */
+  starts: number;
+  started: number | null;
+  ended: number | null;
+}
+
 export interface StoreResult {
   done: boolean;
   /** The index of the log entry. */
@@ -2099,6 +2228,49 @@ export interface WatcherList {
   selected: number | null;
   /** The progress of each gray release among the matching clients. */
   grays: Record<string, GrayProgress>;
+}
+
+/** A run of a workflow with its steps. */
+export interface WorkflowRun {
+  run: Run;
+  /** The version of the workflow that the run executes. */
+  version: number;
+  /** Whether the run has failed or was killed, and can still be resumed. */
+  resumable: boolean;
+  steps: StepStatus[];
+}
+
+/** One step of a workflow: a job or an approval. */
+export interface WorkflowStep {
+  /** A name that is unique in the workflow. */
+  name: string;
+  /** The job that the step runs. */
+  job?: string | null;
+  /** Whether the step waits for an operator's approval instead of running a job. */
+  approval?: boolean;
+  /** The steps that must finish first. */
+  after?: string[];
+  when?: StepCondition | null;
+  /** The job's parameters. `${STEP}` is the result of an earlier step, and `${input}` is the */
+  params?: string | null;
+  /** Replaces the job's number of retries. */
+  retries?: number | null;
+  /** Replaces the job's delay before a retry. */
+  retry_ms?: number | null;
+}
+
+export interface WorkflowVersion {
+  /** The first version of the workflow that had these steps. */
+  version: number;
+  changed: number;
+  steps: WorkflowStep[];
+}
+
+export interface WorkflowVersionList {
+  /** The versions, the newest first. */
+  versions: WorkflowVersion[];
+  more: boolean;
+  total: number | null;
 }
 
 /** Response to a change of rules. */

@@ -7,6 +7,7 @@ export const m = defineMessages({
   namespaces: ["Namespaces", "命名空间"],
   jobs: ["Jobs", "任务管理"],
   runs: ["Runs", "调度日志"],
+  workflows: ["Workflows", "工作流"],
   executors: ["Executors", "执行器"],
   topics: ["Topics", "主题"],
   groups: ["Consumer groups", "消费者组"],

@@ -46,6 +46,7 @@ export const GROUPS: { label?: Label; entries: Entry[] }[] = [
     label: "schedulingGroup",
     entries: [
       { path: "jobs", label: "jobs", icon: "clock", key: "j", load: jobs },
+      { path: "workflows", label: "workflows", icon: "graph", load: jobs },
       { path: "runs", label: "runs", icon: "list", load: jobs },
       { path: "executors", label: "executors", icon: "cpu", load: jobs },
     ],

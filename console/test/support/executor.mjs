@@ -13,7 +13,7 @@ export async function startExecutor(node, app) {
       const finish = (handleCode, handleMsg) => admin("callback", [{ logId: request.logId, logDateTim: request.logDateTime, handleCode, handleMsg }]);
       executor.runs.push({ ...request, lines: ["<br>job started"], finish });
       const code = { succeed: 200, fail: 500 }[request.executorHandler];
-      if (code) finish(code, code === 500 ? "java.sql.SQLException: timeout" : "").catch(() => {});
+      if (code) finish(code, code === 500 ? "java.sql.SQLException: timeout" : request.executorParams).catch(() => {});
     },
     "/kill": ({ jobId }) => void executor.killed.push(jobId),
     "/log"({ logId, fromLineNum }) {

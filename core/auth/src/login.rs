@@ -158,12 +158,12 @@ impl Login {
 
     /// Passes a request to `next` if its caller has `role`, and rejects it otherwise.
     ///
-    /// The caller's [`Principal`] is added to the response, for the audit log.
+    /// The caller's [`Principal`] is added to the request, and to the response for the audit log.
     pub async fn admit(
         &self,
         role: Role,
         reject: Rejection,
-        request: Request,
+        mut request: Request,
         next: Next,
     ) -> Response {
         let principal = match self.authenticate(request.headers()).await {
@@ -180,6 +180,7 @@ impl Login {
                 return response;
             }
         };
+        request.extensions_mut().insert(principal.clone());
         let mut response = match principal.require(role) {
             Ok(()) => next.run(request).await,
             Err(denied) => reject(StatusCode::FORBIDDEN, &denied.to_string()),

@@ -10,6 +10,9 @@ use crate::{Grant, Role, User};
 
 /// Replaces the password hash in a principal.
 const HIDDEN: &str = "hidden";
+/// The namespace of the grants for jobs. The group of such a grant is an application. No
+/// configuration can have this namespace, and the wildcard does not match it.
+const JOBS: &str = "@jobs";
 
 /// The kind of the items that a namespace contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,22 +69,21 @@ impl Resource for Items<'_> {
 pub enum Scope<'a> {
     /// Configurations or services.
     Items(Items<'a>),
+    /// The jobs and runs of an application, or of all applications for `*`.
+    Jobs(&'a str),
     /// Users and keys. Only an administrator may read or change them.
     Users,
 }
 
 impl fmt::Display for Scope<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self::Items(Items {
-            namespace, group, ..
-        }) = *self
-        else {
-            return out.write_str("users and keys");
+        let (namespace, group) = match *self {
+            Self::Items(items) if items.namespace.is_empty() => ("public", items.group),
+            Self::Items(items) => (items.namespace, items.group),
+            Self::Jobs(app) => (JOBS, app),
+            Self::Users => return out.write_str("users and keys"),
         };
-        match namespace {
-            "" => write!(out, "public/{group:.128}"),
-            namespace => write!(out, "{namespace:.128}/{group:.128}"),
-        }
+        write!(out, "{namespace:.128}/{group:.128}")
     }
 }
 
@@ -255,28 +257,30 @@ impl Principal {
         let Some((_, user)) = self.0.as_deref() else {
             return true;
         };
-        let Scope::Items(
-            items @ Items {
-                namespace, group, ..
-            },
-        ) = scope
-        else {
-            return user.role() == Some(Role::Admin);
-        };
-        let by_role = match user.role() {
+        let by_role = |namespace: &str| match user.role() {
             None => false,
             Some(Role::Viewer) => {
                 !writes && (user.namespaces.is_empty() || user.namespaces.contains(namespace))
             }
             Some(Role::Operator | Role::Admin) => true,
         };
-        by_role
-            || user.permissions.iter().any(|it| it.allows(items, writes))
-            || user.grants.iter().any(|grant| {
-                (grant.namespace == ANY || grant.namespace == namespace)
+        let by_grant = |namespace: &str, group: &str| {
+            user.grants.iter().any(|grant| {
+                grant.namespace == namespace
                     && (grant.group == ANY || grant.group == group)
                     && (grant.writes || !writes)
             })
+        };
+        match scope {
+            Scope::Users => user.role() == Some(Role::Admin),
+            Scope::Jobs(app) => by_role(JOBS) || by_grant(JOBS, app),
+            Scope::Items(items) => {
+                by_role(items.namespace)
+                    || user.permissions.iter().any(|it| it.allows(items, writes))
+                    || by_grant(items.namespace, items.group)
+                    || by_grant(ANY, items.group)
+            }
+        }
     }
 
     fn denied(&self, reason: String) -> Denied {
@@ -290,6 +294,31 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_a_role_or_a_grant_for_jobs_gives_access_to_jobs() {
+        let access = |namespace: &str, group: &str, writes| {
+            let (namespace, group) = (namespace.to_owned(), group.to_owned());
+            let grants = vec![Grant {
+                namespace,
+                group,
+                writes,
+            }];
+            let ann = Principal::user(
+                "ann",
+                User {
+                    grants,
+                    ..User::default()
+                },
+            );
+            let bank = Scope::Jobs("bank");
+            (ann.read(bank).is_ok(), ann.write(bank).is_ok())
+        };
+        assert_eq!(access("@jobs", "bank", true), (true, true));
+        assert_eq!(access("@jobs", "*", false), (true, false));
+        assert_eq!(access("@jobs", "shop", true), (false, false));
+        assert_eq!(access("*", "*", true), (false, false));
+    }
 
     #[test]
     fn roles_grants_and_namespace_limits_decide_access() {

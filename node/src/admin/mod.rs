@@ -37,7 +37,7 @@ use diwan_runtime::{NodeHandle, NodeMetrics};
 use tokio::net::TcpListener;
 use tower::ServiceExt as _;
 
-use crate::audit::{Audit, NotDone, audited};
+use crate::audit::{Audit, audited};
 use crate::backup::Backups;
 use crate::cluster::conflict;
 use crate::console::{self, Console, PageCounts};
@@ -45,6 +45,7 @@ use crate::meta::Registers;
 use crate::transport::{self, Transport};
 use crate::{certificate, clock, cluster, console_assets, limits};
 use access::authorize;
+use diwan_role::NotDone;
 
 /// State shared by the handlers of the admin API.
 #[derive(Clone)]

@@ -28,6 +28,7 @@ mod session;
 mod sim;
 mod single;
 mod status;
+mod table_reader;
 mod xa;
 
 pub use backend::PoolCounts;
@@ -41,4 +42,5 @@ pub use diwan_external_protocol::{Reply as LogReply, Request as LogRequest};
 pub use node::{NODE_CLASS, NodeLogStatus, NodeLogs, read_reply, write_request};
 pub use serve::{Proxy, Totals};
 pub use status::{DatabaseStatus, OpenTransaction, ResolveError, TransactionTotals};
+pub use table_reader::{NamedRow, ReadError, TableReader};
 pub use xa::{LogFuture, LogStore, OpenError, SharedLogs, TransactionId};

@@ -29,5 +29,5 @@ pub use local_registry::{
 pub use node::{Node, ServiceLog, Storage};
 pub use notifier::{Alarm, Notifier};
 pub use own_traces::{AttributeValue, FinishedSpan, OwnTraces};
-pub use port::{AuditHook, Listeners, PathRewrite, PortKind, TlsSupport};
+pub use port::{AuditHook, Listeners, NotDone, PathRewrite, PortKind, TlsSupport};
 pub use role::{LogSpec, Prepared, Role, RoleError, Running, Start, Task};

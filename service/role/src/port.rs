@@ -121,3 +121,8 @@ pub trait Listeners: Send + Sync {
 
 /// Returns the path that replaces a request's path, or `None` to keep it.
 pub type PathRewrite = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
+
+/// An extension for a response that has status 200 but whose body reports that the change failed.
+/// The audit log then records a failure.
+#[derive(Clone)]
+pub struct NotDone;

@@ -102,7 +102,10 @@ pub fn within(key: &str, value: u64, from: u64, to: u64) -> Result<(), ConfigErr
 pub fn malformed(error: toml::de::Error) -> ConfigError {
     let text = error.to_string();
     let is_secret = |line: &&str| {
-        line.contains(" | ") && ["access_token", "url"].iter().any(|key| line.contains(key))
+        line.contains(" | ")
+            && ["access_token", "password", "url"]
+                .iter()
+                .any(|key| line.contains(key))
     };
     let lines: Vec<&str> = text.lines().filter(|line| !is_secret(line)).collect();
     ConfigError(lines.join("\n"))

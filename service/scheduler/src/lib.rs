@@ -10,13 +10,15 @@
 //! - Replicas never evaluate schedules, because their time zone databases may differ. The leader
 //!   computes the next due times as an effect and writes them to the log.
 //! - A run is decided 200 ms before it is due, so that the disk write does not delay it.
+//! - A workflow is a job with steps, so it has the same schedule, history and alarms. Its steps are
+//!   decided in the log, in the entry that records the result of the step before them.
 
 pub mod api;
 mod cron;
+pub mod fuzz;
 pub mod role;
 mod schedule;
 pub mod state;
-pub mod xxl_dump;
 
 pub use cron::{Cron, CronError};
 pub use schedule::{PlanRequest, Schedule, ScheduleError, Timing};

@@ -2,7 +2,7 @@
 //!
 //! Each line is `ZONE AFTER EXPRESSION FIRES RIGHT`, separated by tabs. `FIRES` is Quartz's result
 //! and `RIGHT` is the correct one. `=` means that Quartz is correct, and `any` marks an invalid
-//! expression that Quartz accepts by accident. Morocco's time zone rules have changed since the
+//! expression that Quartz accepts by accident, as Diwan does. Morocco's time zone rules have changed since the
 //! results were recorded.
 
 use diwan_scheduler::Cron;
@@ -43,8 +43,7 @@ fn expressions_fire_as_quartz_says_or_better() {
             panic!("{line}");
         };
         let right = match right {
-            "any" => continue,
-            "=" => quartz,
+            "=" | "any" => quartz,
             right => right,
         };
         compared += 1;

@@ -6,7 +6,7 @@ use diwan_service_host::{Service as _, State};
 
 use crate::world::{BEGINNING_MS, World};
 
-fn restored(state: &Scheduler, change: impl Fn(String) -> String) -> (Scheduler, String) {
+pub fn restored(state: &Scheduler, change: impl Fn(String) -> String) -> (Scheduler, String) {
     let (state, _signals) = State::new(state.clone(), None);
     let mut snapshot = Vec::new();
     Scheduler::snapshot(&state)(&mut snapshot).unwrap();

@@ -54,6 +54,32 @@ impl World {
         self.plan();
     }
 
+    /// Stores a job of any name.
+    pub fn define(&mut self, name: &str, spec: Spec) -> CommandResult {
+        self.apply(Command::Put {
+            name: name.into(),
+            spec: Box::new(spec),
+            paused: None,
+        })
+    }
+
+    pub fn trigger(&mut self, name: &str) -> u64 {
+        self.apply(Command::Trigger {
+            name: name.into(),
+            params: None,
+            request_id: None,
+        })
+        .unwrap()
+    }
+
+    pub fn register(&mut self, address: &str) {
+        self.apply(Command::Register {
+            app: "bank".into(),
+            address: address.into(),
+        })
+        .unwrap();
+    }
+
     pub fn apply(&mut self, command: Command) -> CommandResult {
         self.apply_entry(command, false)
     }

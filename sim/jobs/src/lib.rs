@@ -1,7 +1,9 @@
 //! Scheduler simulation behind `diwan sim job`: three nodes whose leaders crash.
 //!
 //! Checks that each due time triggers exactly once or is handled by the job's misfire rule, and
-//! that each run has a result.
+//! that each run has a result. [`run_workflows`] checks that each step of a workflow starts once.
+
+mod workflows;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +16,8 @@ use diwan_scheduler::state::{
     Command, CommandResult, Effect, Gap, Misfire, OnUnknown, Outcome, Reason, Route, RunState,
     Scheduler, Spec, Why,
 };
+
+pub use workflows::run_workflows;
 
 /// Executes one simulation run with a minute of faults. `is_mute` injects a bug that discards the
 /// executors' results.

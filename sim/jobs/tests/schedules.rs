@@ -1,6 +1,6 @@
 //! Scheduler simulation runs from fixed seeds.
 
-use diwan_job_sim::{run, run_briefly};
+use diwan_job_sim::{run, run_briefly, run_workflows};
 
 #[test]
 fn each_due_time_is_decided_once_while_leaders_die() {
@@ -13,6 +13,21 @@ fn each_due_time_is_decided_once_while_leaders_die() {
     }
     assert!(runs > 3_000, "{runs}");
     assert!(run(1, true).violation.is_some());
+}
+
+#[test]
+fn each_step_of_a_workflow_is_decided_once_while_leaders_crash() {
+    let (mut crashes, mut effects) = (0, 0);
+    for seed in diwan_sim::seeds(0..200) {
+        let report = run_workflows(seed);
+        assert!(report.violation.is_none(), "{report}");
+        crashes += report.counts.get("leaders crashed");
+        effects += report.counts.get("effects");
+    }
+    assert!(
+        crashes > 100 && effects > 10_000,
+        "{crashes} crashes, {effects} effects"
+    );
 }
 
 #[test]

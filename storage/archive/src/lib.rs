@@ -16,6 +16,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use store::Store;
@@ -65,6 +66,11 @@ pub struct Status {
 const WAITING_MAX: u64 = 100_000;
 /// Maximum number of records per database transaction.
 const BATCH_MAX: usize = 4_096;
+/// Time for which the writer collects records, because a transaction costs as much as 50 of them.
+/// A reader ends the wait.
+const LINGER: Duration = Duration::from_millis(100);
+/// The writer does not wait if this many records are queued.
+const LINGER_BELOW: u64 = 1_000;
 /// Maximum time between writing a record and syncing it to disk.
 const SYNC: Duration = Duration::from_secs(5);
 
@@ -91,6 +97,7 @@ pub struct Archive {
     store: Arc<Store>,
     jobs: Arc<Mutex<Sender<Job>>>,
     counts: Arc<Counts>,
+    writer: Thread,
 }
 
 impl Archive {
@@ -110,12 +117,13 @@ impl Archive {
             unsynced: None,
             settling: Vec::new(),
         };
-        std::thread::Builder::new()
+        let writer = thread::Builder::new()
             .name("archive".into())
             .spawn(move || writer.run(&todo))?;
         Ok(Self {
             store,
             jobs: Arc::new(Mutex::new(jobs)),
+            writer: writer.thread().clone(),
             counts,
         })
     }
@@ -153,6 +161,7 @@ impl Archive {
     fn until_written(&self, sync: bool) {
         let (tell, told) = mpsc::channel();
         self.send(Job::Settle { sync, tell });
+        self.writer.unpark();
         // The writer exits only after processing all queued jobs.
         let _ = told.recv();
     }
@@ -255,6 +264,9 @@ impl Writer {
                 }
                 Err(RecvTimeoutError::Disconnected) => break,
             };
+            if matches!(first, Job::Add(_)) && self.counts.waiting.load(Relaxed) < LINGER_BELOW {
+                thread::park_timeout(LINGER);
+            }
             let mut batch = Vec::new();
             let mut synced = self.unsynced.is_some_and(|due| due <= Instant::now());
             for job in std::iter::once(first).chain(todo.try_iter().take(BATCH_MAX - 1)) {

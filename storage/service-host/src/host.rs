@@ -170,9 +170,21 @@ impl<S: Service> Host<S> {
         command: S::Command,
         timeout: Duration,
     ) -> Result<S::Response, SubmitError> {
-        let submitter = &self.submitter;
-        let responses = submitter.submit(vec![command], Retry::Always, timeout, None);
-        only(responses.await?)
+        only(self.submit_all_repeatedly(vec![command], timeout).await?)
+    }
+
+    /// Like [`submit_repeatedly`](Self::submit_repeatedly), for commands that are applied
+    /// consecutively in one entry.
+    /// # Errors
+    /// The last attempt failed. An earlier attempt may have been applied.
+    pub async fn submit_all_repeatedly(
+        &self,
+        commands: Vec<S::Command>,
+        timeout: Duration,
+    ) -> Result<Vec<S::Response>, SubmitError> {
+        self.submitter
+            .submit(commands, Retry::Always, timeout, None)
+            .await
     }
 
     /// Waits until this node has applied everything that is committed now. Returns false if that

@@ -2,15 +2,49 @@
 
 use std::process::ExitCode;
 
+use diwan_db::{ReadError, TableReader};
+use diwan_migrate::DatabaseLogin;
 pub(super) use diwan_migrate::Migrate;
+use diwan_xxl::{Database, Row, Table};
 
 use super::{Result, Run};
 
 impl Run for Migrate {
     const ABOUT: &'static str =
-        "Move the data of Nacos, Apollo or RocketMQ to Diwan, without downtime";
+        "Move the data of Nacos, Apollo, RocketMQ or XXL-JOB to Diwan, without downtime";
 
     fn run(self) -> Result<ExitCode> {
-        Ok(crate::exit_code(crate::block_on(self.execute())??))
+        let read = async |login| {
+            read_xxl_database(&login)
+                .await
+                .map_err(|error| error.to_string())
+        };
+        Ok(crate::exit_code(crate::block_on(self.execute(read))??))
     }
+}
+
+async fn read_xxl_database(login: &DatabaseLogin) -> std::result::Result<Database, ReadError> {
+    let mut reader = TableReader::connect(&login.url, &login.user, &login.password).await?;
+    let mut database = Database::default();
+    for table in Table::ALL {
+        let limit = if table.is_read() { "" } else { " LIMIT 1" };
+        let rows = reader
+            .rows(&format!("SELECT * FROM {}{limit}", table.name()))
+            .await?;
+        let rows = rows.unwrap_or_default().into_iter().map(|row| {
+            let text = |(name, value): (String, Option<Vec<u8>>)| {
+                Some((
+                    name.to_lowercase(),
+                    String::from_utf8_lossy(&value?).into_owned(),
+                ))
+            };
+            row.into_iter().filter_map(text).collect::<Row>()
+        });
+        if table.is_read() {
+            database.rows.insert(table, rows.collect());
+        } else if rows.len() > 0 {
+            database.unread.insert(table);
+        }
+    }
+    Ok(database)
 }

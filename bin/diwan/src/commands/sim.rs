@@ -28,6 +28,8 @@ enum Command {
     Tx(Seeds),
     /// Simulate the scheduler with failing leaders and executors, and check each due time's runs
     Job(Seeds),
+    /// Simulate workflows with failing leaders, and check that each step starts once
+    Workflow(Seeds),
     /// Simulate logs in a failing external store, and check that reads are linearizable
     Log(Seeds),
 }
@@ -60,6 +62,7 @@ impl super::Run for Sim {
                 diwan_tx_sim::run(&diwan_tx_sim::Options { seed, flaw: None })
             }),
             Command::Job(seeds) => many(&seeds, |seed| diwan_job_sim::run(seed, false)),
+            Command::Workflow(seeds) => many(&seeds, diwan_job_sim::run_workflows),
             Command::Log(seeds) => many(&seeds, |seed| {
                 engine::run(&engine::Options { seed, flaw: None })
             }),

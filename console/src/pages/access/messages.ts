@@ -40,7 +40,7 @@ export const m = defineMessages({
   deleted: [(name: string) => `Deleted ${name}`, (name) => `已删除 ${name}`],
 
   grants: ["Grants", "授权"],
-  grantsHint: ["A grant gives a Nacos client access to one namespace and group.", "授权用于允许 Nacos 客户端访问指定的命名空间和分组。"],
+  grantsHint: ["A grant gives a Nacos client access to one namespace and group. In the namespace @jobs, the group is an application whose jobs the user can access.", "授权用于允许 Nacos 客户端访问指定的命名空间和分组。命名空间为 @jobs 时，分组是允许该用户访问其任务的应用。"],
   addGrant: ["Add grant", "添加授权"],
   wildcardHint: ["* matches any name.", "* 表示全部。"],
   permission: ["Permission", "权限"],

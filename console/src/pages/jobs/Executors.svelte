@@ -1,7 +1,7 @@
 <script lang="ts">
   import { common, href, pagedList } from "../../lib";
   import type { Executor, ExecutorList } from "../../lib/api";
-  import { Copy, Page, Table, type Column } from "../../ui";
+  import { Badge, Copy, Page, Table, type Column } from "../../ui";
   import { m } from "./messages";
 
   const list = pagedList<ExecutorList>("/job/v1/executors");
@@ -23,9 +23,9 @@
     emptyHint={m.noExecutorsHint}
     exportName="executors"
   >
-    {#snippet row({ app, address })}
+    {#snippet row({ app, address, is_static })}
       <td>{app}</td>
-      <td class="mono">{address} <Copy text={address} /></td>
+      <td class="mono">{address} <Copy text={address} />{#if is_static}<Badge tone="neutral">{m.staticAddress}</Badge>{/if}</td>
       <td class="actions"><a class="button ghost small" href={href("jobs", { app })}>{m.jobs}</a></td>
     {/snippet}
   </Table>

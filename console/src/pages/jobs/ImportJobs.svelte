@@ -1,7 +1,7 @@
 <!-- @component Imports the jobs of an XXL-JOB database dump, after a preview. -->
 <script lang="ts">
-  import { cli, common, path, post, put, url } from "../../lib";
-  import type { DumpedJobs, Job } from "../../lib/api";
+  import { cli, common, post, url } from "../../lib";
+  import type { DumpedJobs, ImportedJob, JobImportResult } from "../../lib/api";
   import { Action, ErrorNotice, Field, Notice, Table, type Column } from "../../ui";
   import { m } from "./messages";
   import { browserZone, ZONES } from "./schedule";
@@ -9,12 +9,13 @@
   let files: FileList | undefined = $state();
   let options = $state({ zone: browserZone, replace: false, paused: true });
   let preview: DumpedJobs | undefined = $state.raw();
+  let notes: string[] = $state.raw([]);
   let error: unknown = $state.raw();
 
   const file = $derived(files?.[0]);
-  const jobs = $derived((preview?.jobs ?? []) as Job[]);
+  const jobs = $derived(preview?.jobs ?? []);
   const chosen = $derived(jobs.filter((job) => options.replace || !preview?.existing.includes(job.name)));
-  const columns: Column<Job>[] = [
+  const columns: Column<ImportedJob>[] = [
     { title: common.name, value: (job) => job.name },
     { title: common.application, value: (job) => job.app },
     { title: m.handler, value: (job) => job.script?.type ?? job.handler },
@@ -32,13 +33,21 @@
     return () => (isCurrent = false);
   });
 
-  async function run(): Promise<number> {
-    const all = chosen;
-    for (const job of all) {
-      await put(path`/job/v1/jobs/${job.name}`, options.paused ? { ...job, paused: true } : job);
-    }
-    return all.length;
-  }
+  const send = (dry_run: boolean) =>
+    post<JobImportResult>(url("/job/v1/import", { dry_run, paused: options.paused, renumber: true }), { ...preview, jobs: chosen });
+
+  $effect(() => {
+    notes = [];
+    if (!chosen.length) return;
+    let isCurrent = true;
+    send(true).then(
+      (response) => isCurrent && (notes = response.notes),
+      (thrown) => isCurrent && (error = thrown),
+    );
+    return () => (isCurrent = false);
+  });
+
+  const run = async () => (await send(false)).jobs.length;
 </script>
 
 <Action
@@ -47,7 +56,7 @@
   icon="upload"
   wide
   onopen={() => (files = undefined)}
-  command={cli("job", "import", file?.name ?? "dump.sql", { zone: options.zone })}
+  command={cli("job", "import", file?.name ?? "dump.sql", { zone: options.zone, paused: options.paused })}
   invalid={!chosen.length}
   {run}
   done={m.imported}
@@ -63,6 +72,7 @@
   <ErrorNotice {error} />
   {#if preview}
     <Notice>{m.dumpSummary(jobs.length, preview.existing.length)}</Notice>
+    {#if notes.length}<Notice tone="warn"><ul>{#each notes as note, index (index)}<li>{note}</li>{/each}</ul></Notice>{/if}
     <Field label={m.importPaused} type="checkbox" bind:value={options.paused} />
     {#if preview.existing.length}<Field label={m.replaceExisting} type="checkbox" bind:value={options.replace} />{/if}
     <Table label={m.importTitle} rows={chosen} {columns} empty={m.noJobs} />

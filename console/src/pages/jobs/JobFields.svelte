@@ -67,6 +67,9 @@
 <div class="fields">
   <Field label={m.children} type="textarea" rows={1} hint={m.childrenHint} bind:value={form.children} />
   <Field label={m.alarm} hint={m.alarmHint} bind:value={form.alarm} />
+  <Field label={m.alarmEmails} hint={m.alarmEmailsHint} bind:value={form.alarmEmails} />
+  <Field label={m.description} bind:value={form.description} />
+  <Field label={m.author} bind:value={form.author} />
 </div>
 {#if isNew}<Field label={m.startPaused} type="checkbox" bind:value={form.paused} />{/if}
 

@@ -14,5 +14,6 @@
 {#if section === "executors"}<Executors />
 {:else if section === "runs" && id}<RunPage {id} />
 {:else if section === "runs"}<Page title={m.runs}><RunTable /></Page>
+{:else if section === "workflows"}<JobList workflows />
 {:else if id}<JobPage name={id} />
 {:else}<JobList />{/if}

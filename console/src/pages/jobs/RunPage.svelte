@@ -6,6 +6,7 @@
   import { m, runStates } from "./messages";
   import RunLog from "./RunLog.svelte";
   import { isOpen, TONES, withLineBreaks } from "./runs";
+  import RunSteps from "./RunSteps.svelte";
 
   const { id }: { id: string } = $props();
 
@@ -25,15 +26,18 @@
           <Detail label={m.started}><Time ms={run.started} /></Detail>
           <Detail label={m.ended}><Time ms={run.ended} /></Detail>
           <Detail label={common.duration} value={formatDuration(Math.max(0, (run.ended ?? clock.now) - run.started))} />
-          <Detail label={m.executor} value={run.executor} mono copy />
-          <Detail label={m.shard} value="{run.shard + 1}/{run.shards}" />
-          <Detail label={m.attempt} value={run.attempt} />
+          {#if !run.has_steps}
+            <Detail label={m.executor} value={run.executor} mono copy />
+            <Detail label={m.shard} value="{run.shard + 1}/{run.shards}" />
+            <Detail label={m.attempt} value={run.attempt} />
+          {/if}
+          {#if run.parent}<Detail label={m.parentRun}><a class="mono" href={links.run(run.parent)}>{run.parent}</a></Detail>{/if}
           <Detail label={m.trace}><a class="mono truncate" href={links.trace(run.trace)}>{run.trace}</a></Detail>
           {#if run.params}<Detail label={m.params} wide><pre>{run.params}</pre></Detail>{/if}
           {#if run.message}<Detail label={m.message} wide><pre>{withLineBreaks(run.message)}</pre></Detail>{/if}
         </Details>
       </Card>
-      {#if run.executor}<RunLog {id} />{:else}<Notice>{m.notSent}</Notice>{/if}
+      {#if run.has_steps}<RunSteps {id} />{:else if run.executor}<RunLog {id} />{:else}<Notice>{m.notSent}</Notice>{/if}
     {/snippet}
   </Load>
 </Page>

@@ -46,7 +46,7 @@
     </td>
     <td class="actions">
       {#if isOpen(run.state)}<KillRun {run} small />{/if}
-      <a class="button ghost small" href={links.run(run.id)}>{m.log}</a>
+      <a class="button ghost small" href={links.run(run.id)}>{run.has_steps ? m.steps : m.log}</a>
     </td>
   {/snippet}
 </Table>

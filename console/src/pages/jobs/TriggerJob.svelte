@@ -7,12 +7,16 @@
   const { job, small }: { job: Job; small?: boolean } = $props();
 
   let params = $state("");
+  let address = $state("");
   // If the response is lost, submitting the dialog again does not start a second run.
   let requestId = "";
   const override = $derived(params === job.params ? undefined : params);
 
+  const addresses = $derived(address.trim() ? address.split(",").map((one) => one.trim()) : undefined);
+
   function onopen() {
     params = job.params;
+    address = "";
     requestId = crypto.getRandomValues(new Uint32Array(4)).join("-");
   }
 </script>
@@ -24,10 +28,11 @@
   primary={!small}
   {small}
   {onopen}
-  command={cli("job", "trigger", job.name, override !== undefined && `--params=${override}`)}
-  run={() => post<{ id: number }>(path`/job/v1/jobs/${job.name}/trigger`, { params: override, request_id: requestId })}
+  command={cli("job", "trigger", job.name, override !== undefined && `--params=${override}`, { address: address.trim() })}
+  run={() => post<{ id: number }>(path`/job/v1/jobs/${job.name}/trigger`, { params: override, request_id: requestId, addresses })}
   done={m.triggered(job.name)}
   ondone={({ id }) => navigate(links.run(id))}
 >
   <Field label={m.params} type="textarea" mono hint={m.triggerHint} bind:value={params} />
+  {#if !job.steps}<Field label={m.executor} hint={m.addressHint} bind:value={address} />{/if}
 </Action>

@@ -28,6 +28,9 @@ export interface JobForm {
   retrySeconds: number;
   children: string;
   alarm: string;
+  alarmEmails: string;
+  description: string;
+  author: string;
   paused: boolean;
 }
 
@@ -61,6 +64,9 @@ export function toForm(job?: Job): JobForm {
     retrySeconds: (job?.retry_ms ?? 0) / 1000,
     children: job?.children.join("\n") ?? "",
     alarm: job?.alarm ?? "",
+    alarmEmails: job?.alarm_emails?.join(", ") ?? "",
+    description: job?.description ?? "",
+    author: job?.author ?? "",
     paused: job?.paused ?? false,
   };
 }
@@ -82,7 +88,7 @@ type Definition = Pick<
   Job,
   "app" | "handler" | "params" | "schedule" | "route" | "block" | "misfire" | "on_unknown" | "timeout_ms" | "retries" | "retry_ms" | "children"
 > &
-  Partial<Pick<Job, "alarm" | "script">>;
+  Partial<Pick<Job, "alarm" | "alarm_emails" | "author" | "description" | "script">>;
 
 export function toDefinition(form: JobForm): Definition {
   return {
@@ -99,6 +105,9 @@ export function toDefinition(form: JobForm): Definition {
     retry_ms: toMs(form.retrySeconds),
     children: form.children.split("\n").map((name) => name.trim()).filter(Boolean),
     alarm: form.alarm.trim() || undefined,
+    alarm_emails: form.alarmEmails.split(",").map((address) => address.trim()).filter(Boolean),
+    description: form.description,
+    author: form.author.trim(),
     script: form.scriptType ? { type: form.scriptType, source: form.source } : undefined,
   };
 }
@@ -126,6 +135,9 @@ export function toCommand(form: JobForm): string {
     "retry-after": duration(job.retry_ms),
     child: job.children,
     alarm: job.alarm,
+    "alarm-email": job.alarm_emails,
+    description: job.description,
+    author: job.author,
     script: !!job.script && "FILE",
     "script-type": job.script?.type,
   });

@@ -1,5 +1,5 @@
 import { defineMessages, plural } from "../../lib";
-import type { Block, Misfire, OnUnknown, Route, RunState } from "../../lib/api";
+import type { Block, Misfire, OnUnknown, Route, RunState, StepState } from "../../lib/api";
 
 export const m = defineMessages({
   jobs: ["Jobs", "任务管理"],
@@ -61,6 +61,10 @@ export const m = defineMessages({
   childrenHint: ["They run after this job succeeds. Enter one name per line.", "本任务成功后触发，每行一个任务名称。"],
   alarm: ["Alarm", "报警"],
   alarmHint: ["A webhook URL, or \"receivers\" to notify only the receivers of alerts.", "Webhook 地址；填写 receivers 则只通知告警接收方。"],
+  alarmEmails: ["Alarm emails", "报警邮件"],
+  alarmEmailsHint: ["Separate several addresses with commas.", "多个地址用逗号分隔。"],
+  description: ["Description", "任务描述"],
+  author: ["Author", "负责人"],
   startPaused: ["Create as paused", "创建后暂不启动"],
   scriptChanges: ["Changes to the script", "脚本变更"],
   stored: ["Stored", "当前版本"],
@@ -69,6 +73,7 @@ export const m = defineMessages({
   trigger: ["Run now", "执行一次"],
   triggerTitle: [(name: string) => `Run ${name} now`, (name) => `执行一次 ${name}`],
   triggerHint: ["They apply to this run only.", "仅对本次执行生效。"],
+  addressHint: ["The URL of one executor. If it is empty, the job's route chooses.", "指定执行器地址；留空则按路由策略选择。"],
   triggered: [(name: string) => `Triggered ${name}`, (name) => `已触发 ${name}`],
   pause: ["Pause", "暂停"],
   pauseEffect: [
@@ -140,6 +145,32 @@ export const m = defineMessages({
   notSent: ["The run has not been sent to an executor, so it has no log.", "本次执行未发送到执行器，因此没有日志。"],
   logCut: ["Only the end of the log is shown. This command prints all of it:", "仅显示日志末尾。以下命令可输出完整日志："],
 
+  workflows: ["Workflows", "工作流"],
+  noWorkflows: ["No workflows found", "没有工作流"],
+  noWorkflowsHint: ["A workflow runs existing jobs as its steps.", "工作流将已有的任务编排为步骤。"],
+  createWorkflow: ["Create workflow", "新建工作流"],
+  steps: ["Steps", "步骤"],
+  step: ["Step", "步骤"],
+  diagram: ["Diagram", "流程图"],
+  approval: ["Approval", "人工审批"],
+  result: ["Result", "结果"],
+  parentRun: ["Run of the workflow", "所属工作流执行"],
+  stepsOfVersion: [(version: number) => `Steps of version ${version}`, (version) => `版本 ${version} 的步骤`],
+  comment: ["Comment", "备注"],
+  skipResultHint: ["The following steps receive it as the result of this step.", "后续步骤将收到此结果。"],
+  resumeRun: ["Resume from failed steps", "从失败的步骤继续"],
+  resumeRunEffect: ["The failed steps run again. Steps that have succeeded do not.", "重新执行失败的步骤，已成功的步骤不再执行。"],
+  updatedRun: ["Updated the run", "已更新执行"],
+  approve: ["Approve", "批准"],
+  approveEffect: [(step: string) => `The steps after ${step} start.`, (step) => `将开始 ${step} 之后的步骤。`],
+  reject: ["Reject", "拒绝"],
+  rejectEffect: [(step: string) => `The step ${step} fails.`, (step) => `步骤 ${step} 将失败。`],
+  retry: ["Retry", "重试"],
+  retryEffect: [(step: string) => `The step ${step} runs again.`, (step) => `将重新执行步骤 ${step}。`],
+  skip: ["Skip", "跳过"],
+  skipEffect: [(step: string) => `The workflow continues without ${step}.`, (step) => `工作流将跳过 ${step} 并继续。`],
+
+  staticAddress: ["Static", "手动录入"],
   executors: ["Executors", "执行器"],
   searchExecutors: ["Search applications", "搜索应用"],
   noExecutors: ["No executor is online", "没有在线的执行器"],
@@ -158,6 +189,17 @@ export const runStates = defineMessages({
   SKIPPED: ["Skipped", "已丢弃"],
   UNKNOWN: ["Result lost", "结果丢失"],
 }) satisfies Record<RunState, string>;
+
+export const stepStates = defineMessages({
+  WAITING: ["Waiting", "等待中"],
+  RUNNING: ["Running", "执行中"],
+  AWAITING_APPROVAL: ["Needs approval", "待审批"],
+  SUCCEEDED: ["Succeeded", "成功"],
+  FAILED: ["Failed", "失败"],
+  UNKNOWN: ["Result lost", "结果丢失"],
+  SKIPPED: ["Skipped", "已跳过"],
+  NOT_SELECTED: ["Not selected", "未选中"],
+}) satisfies Record<StepState, string>;
 
 export const routes = defineMessages({
   FIRST: ["First", "第一个"],

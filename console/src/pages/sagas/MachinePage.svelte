@@ -3,9 +3,10 @@
   import type { SagaDefinition } from "../../lib/api";
   import { Card, Editor, Load, Page, Select } from "../../ui";
   import DefineAction from "./DefineAction.svelte";
-  import Diagram from "./Diagram.svelte";
+  import Diagram from "../../ui/diagram/Diagram.svelte";
   import Findings from "./Findings.svelte";
   import { m } from "./messages";
+  import { withVariables } from "./status";
   import StartAction from "./StartAction.svelte";
 
   const { name }: { name: string } = $props();
@@ -53,7 +54,7 @@
           {#if session.can("operator")}<Card title={m.check}><Findings {text} /></Card>{/if}
           <Card title={m.definition}><Editor readonly label={m.definition} language="json" value={text} /></Card>
         </div>
-        <Card title={m.diagram}><Diagram {drawing} /></Card>
+        <Card title={m.diagram}><Diagram {drawing} title={m.diagram} noteOf={({ note }) => withVariables(note, undefined)} /></Card>
       </div>
     {/snippet}
   </Load>

@@ -16,10 +16,10 @@
   } from "../../lib";
   import type { SagaDetails, SagaDrawing } from "../../lib/api";
   import { Action, Badge, Card, Detail, Details, History, Icon, Load, Notice, Page, Tabs, Time } from "../../ui";
-  import Diagram from "./Diagram.svelte";
+  import Diagram from "../../ui/diagram/Diagram.svelte";
   import { m } from "./messages";
   import RetryAction from "./RetryAction.svelte";
-  import { isOpen, nextRetryMs, openTransfers, sagaStatus } from "./status";
+  import { isOpen, nextRetryMs, openTransfers, sagaStatus, stateStatus, withVariables } from "./status";
   import Timeline from "./Timeline.svelte";
 
   const { id }: { id: string } = $props();
@@ -119,7 +119,13 @@
         </dl>
       </Card>
     </div>
-    <Card title={m.diagram}><Load resource={drawing}>{#snippet children(loaded)}<Diagram drawing={loaded} {saga} />{/snippet}</Load></Card>
+    <Card title={m.diagram}>
+      <Load resource={drawing}>
+        {#snippet children(loaded)}
+          <Diagram drawing={loaded} title={m.diagram} statusOf={(state) => stateStatus(saga, state)} noteOf={({ note }) => withVariables(note, saga)} />
+        {/snippet}
+      </Load>
+    </Card>
   </div>
 {/snippet}
 

@@ -57,6 +57,10 @@ enum Feed {
     Queues,
     /// Apollo's export files and access keys.
     Apollo,
+    /// Dumps of XXL-JOB's database, and its Hessian calls.
+    Xxl,
+    /// Cron expressions, forms and workflows.
+    Jobs,
     /// Configuration values.
     Values,
     /// Seata frames.
@@ -87,7 +91,7 @@ enum Feed {
     Backups,
 }
 
-const TARGETS: [Target; 35] = [
+const TARGETS: [Target; 37] = [
     Target {
         name: "sharding",
         run: diwan_sharding::fuzz::fuzz_all,
@@ -147,6 +151,16 @@ const TARGETS: [Target; 35] = [
         name: "apollo",
         run: diwan_migrate::fuzz::fuzz_apollo,
         feed: Feed::Apollo,
+    },
+    Target {
+        name: "xxl",
+        run: diwan_xxl::fuzz::fuzz_xxl,
+        feed: Feed::Xxl,
+    },
+    Target {
+        name: "jobs",
+        run: diwan_scheduler::fuzz::fuzz_jobs,
+        feed: Feed::Jobs,
     },
     Target {
         name: "values",
@@ -449,6 +463,8 @@ fn corpus(feed: Feed, frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
         Feed::RocketMq => return diwan_rocketmq::fuzz::seeds(),
         Feed::Queues => return diwan_mq::fuzz::seeds(),
         Feed::Apollo => return diwan_migrate::fuzz::seeds(),
+        Feed::Xxl => return diwan_xxl::fuzz::seeds(),
+        Feed::Jobs => return diwan_scheduler::fuzz::seeds(),
         Feed::Values => return diwan_config::fuzz::seeds(),
         Feed::Mesh => return diwan_mesh::fuzz::seeds(),
         Feed::Seata => return seata_frames(),

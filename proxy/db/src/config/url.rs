@@ -5,7 +5,24 @@ use std::fs;
 use diwan_mysql::rsa::PublicKey;
 use diwan_net::{ClientTls, Pem};
 
-use super::ServerKey;
+use super::{DataSource, ServerKey};
+
+impl DataSource {
+    /// Returns the settings of a single connection to the server of a JDBC URL.
+    pub(crate) fn from_url(url: &str, user: &str, password: &str) -> Result<Self, String> {
+        let (address, database) = place(url).ok_or("the URL names no MySQL server")?;
+        Ok(Self {
+            name: database.clone(),
+            address,
+            database,
+            user: user.to_owned(),
+            password: password.to_owned(),
+            tls: tls_of(url)?,
+            server_key: server_key_of(url)?,
+            connections_max: 1,
+        })
+    }
+}
 
 /// Returns the value of a URL query option. Names are case-insensitive.
 fn option<'a>(url: &'a str, name: &str) -> Option<&'a str> {

@@ -1,4 +1,4 @@
-//! Delivery of job alarms to the job's webhook and to the receivers of alerts.
+//! Delivery of job alarms to the job's webhook, to its email addresses and to the receivers of alerts.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,31 +10,33 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::executor::Caller;
-use super::submit;
+use super::{Mailer, submit};
 use crate::state::{Alarm, Command, Scheduler};
 
 /// The value of a job's `alarm` setting that selects no webhook.
 const RECEIVERS_ONLY: &str = "receivers";
 /// Delay before the first retry. It doubles with each attempt.
-const PAUSE: Duration = Duration::from_secs(1);
-const ATTEMPTS: u32 = 6;
+pub(super) const PAUSE: Duration = Duration::from_secs(1);
+pub(super) const ATTEMPTS: u32 = 6;
 
 /// Delivers an alarm with a limited number of retries, and then marks it as handled.
 pub(super) async fn deliver(
     host: Host<Scheduler>,
     caller: Caller,
     metrics: Arc<LocalMetrics>,
+    mailer: Mailer,
     alarm: Alarm,
 ) {
     tokio::join!(
         post_to_webhook(&caller, &alarm),
-        queue_for_receivers(&metrics, &alarm)
+        queue_for_receivers(&metrics, &alarm),
+        mailer.deliver(&alarm)
     );
     let _ = submit(&host, Command::Alarmed(alarm.id)).await;
 }
 
 async fn post_to_webhook(caller: &Caller, alarm: &Alarm) {
-    if alarm.url == RECEIVERS_ONLY {
+    if alarm.url.is_empty() || alarm.url == RECEIVERS_ONLY {
         return;
     }
     let body = json!({
@@ -58,7 +60,7 @@ async fn queue_for_receivers(metrics: &LocalMetrics, alarm: &Alarm) {
     let Alarm {
         job, what, message, ..
     } = alarm;
-    if !metrics.is_enabled.load(Relaxed) {
+    if alarm.url.is_empty() || !metrics.is_enabled.load(Relaxed) {
         if alarm.url == RECEIVERS_ONLY {
             tracing::warn!(
                 job,

@@ -4,12 +4,12 @@
 
 use std::fmt;
 
-use serde::de::{Error as _, SeqAccess, Visitor};
+use serde::de::{Error as _, IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer as _};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::xxl_admin::{shortened, text};
+use super::xxl_admin::text;
 use crate::state::Outcome;
 
 /// The ID of a run and its outcome.
@@ -60,7 +60,26 @@ impl<'de> Visitor<'de> for Results<'_> {
     }
 }
 
+/// The form of a result that nearly all executors send. It is read without a tree.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Usual {
+    log_id: u64,
+    handle_code: i32,
+    handle_msg: Option<String>,
+    execute_result: Option<IgnoredAny>,
+}
+
 fn result(json: &str) -> Result<RunResult, String> {
+    if let Ok(usual) = serde_json::from_str::<Usual>(json)
+        && json.starts_with('{')
+        && (usual.handle_msg.is_some() || usual.execute_result.is_none())
+    {
+        return Ok((
+            usual.log_id,
+            Outcome::new(usual.handle_code, usual.handle_msg.unwrap_or_default()),
+        ));
+    }
     diwan_limits::check_json(json.as_bytes()).map_err(|error| error.to_string())?;
     let one: Value = serde_json::from_str(json).map_err(|error| error.to_string())?;
     let run = one["logId"].as_u64().ok_or("logId is not a number")?;
@@ -70,11 +89,11 @@ fn result(json: &str) -> Result<RunResult, String> {
     let message = [&one["handleMsg"], &old["msg"]]
         .into_iter()
         .find(|text| !text.is_null());
-    let outcome = Outcome {
-        code: code.ok_or("handleCode is not a number")?,
-        message: shortened(message.map_or_else(String::new, text)),
-    };
-    Ok((run, outcome))
+    let code = code.ok_or("handleCode is not a number")?;
+    Ok((
+        run,
+        Outcome::new(code, message.map_or_else(String::new, text)),
+    ))
 }
 
 #[cfg(test)]
@@ -119,6 +138,6 @@ mod tests {
         }
         let dense = format!(r#"[{{"handleMsg":[{}]}}]"#, vec!["{}"; 200_000].join(","));
         assert!(results(dense.as_bytes()).unwrap_err().contains("too many"));
-        assert_eq!(shortened("é".repeat(2_000)).len(), 2_000);
+        assert_eq!(Outcome::new(200, "é".repeat(2_000)).message.len(), 2_000);
     }
 }

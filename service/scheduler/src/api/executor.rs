@@ -2,10 +2,13 @@
 //!
 //! Source: xuxueli/xxl-job:xxl-job-core/src/main/java/com/xxl/job/core/openapi/ExecutorBiz.java
 
-use std::sync::Arc;
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use diwan_http::Request;
+use diwan_http::header::{HeaderName, HeaderValue};
+use diwan_http::{Request, StatusCode};
+use diwan_xxl::rpc;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -13,6 +16,10 @@ use super::http::{CallError, Client, Endpoint};
 use super::xxl_admin::TOKEN;
 use crate::state::{Block, Trigger};
 
+/// XXL-JOB 3.5 rejects a request without the executor's application in this header.
+const APP: HeaderName = HeaderName::from_static("xxl-job-appname");
+/// The cache of executors is emptied at this size.
+const PEERS_MAX: usize = 10_000;
 /// Maximum size of a response with a page of a run's log, which is larger than other responses.
 const LOG_BYTES_MAX: usize = 4 << 20;
 const ANSWER_BYTES_MAX: usize = 256 << 10;
@@ -34,10 +41,39 @@ pub(super) struct Reply {
 
 /// Client for executors. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Caller {
-    pub(super) token: Arc<str>,
-    pub(super) wrong_answers: Arc<AtomicU64>,
-    pub(super) client: Client,
+pub(super) struct Caller(Arc<Shared>);
+
+struct Shared {
+    token: String,
+    wrong_answers: AtomicU64,
+    client: Client,
+    /// The executors by address.
+    peers: Mutex<HashMap<String, Arc<Peer>>>,
+}
+
+/// The protocol of an executor. A registration does not reveal it, so it is learned from the
+/// response to a request in the wrong protocol, which no executor acts on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Protocol {
+    /// XXL-JOB 2.1.
+    Hessian,
+    /// XXL-JOB 2.2 to 3.4, and the executors for other languages.
+    Run,
+    /// XXL-JOB 3.5.
+    Trigger,
+}
+
+struct Peer {
+    endpoint: Result<Endpoint, String>,
+    protocol: Mutex<Protocol>,
+}
+
+/// One executor of an application.
+pub(super) struct Callee<'a> {
+    caller: &'a Shared,
+    app: &'a str,
+    pub(super) address: &'a str,
+    peer: Arc<Peer>,
 }
 
 /// Returns the W3C `traceparent` header for a run, so that all its work is in one trace.
@@ -52,11 +88,25 @@ pub(super) fn trace_id(job: u64, run: u64) -> String {
 
 impl Caller {
     pub(super) fn new(token: &str, client: Client) -> Self {
-        Self {
-            token: token.into(),
-            wrong_answers: Arc::default(),
+        Self(Arc::new(Shared {
+            token: token.to_owned(),
+            wrong_answers: AtomicU64::new(0),
             client,
-        }
+            peers: Mutex::default(),
+        }))
+    }
+
+    /// Returns the executors' access token, or an empty string.
+    pub(super) fn token(&self) -> &str {
+        &self.0.token
+    }
+
+    pub(super) fn wrong_answers(&self) -> u64 {
+        self.0.wrong_answers.load(Relaxed)
+    }
+
+    pub(super) fn distrusted(&self) -> u64 {
+        self.0.client.distrusted.load(Relaxed)
     }
 
     /// Posts JSON to a URL that is not an executor, such as a webhook.
@@ -66,9 +116,12 @@ impl Caller {
             "" => "/",
             path => path,
         };
-        let request = Request::post(path);
-        let answer = self.client.exchange(&place, request, body, LOG_BYTES_MAX);
-        let (status, _) = answer.await?;
+        let (request, body) = (Request::post(path), body.to_string().into());
+        let (status, _) = self
+            .0
+            .client
+            .exchange(&place, request, body, LOG_BYTES_MAX)
+            .await?;
         if status.is_success() {
             Ok(())
         } else {
@@ -77,86 +130,161 @@ impl Caller {
         }
     }
 
-    /// Sends a request to an executor.
-    async fn ask(
+    pub(super) fn executor<'a>(&'a self, app: &'a str, address: &'a str) -> Callee<'a> {
+        let mut peers = self.0.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peer = peers.get(address).cloned().unwrap_or_else(|| {
+            if peers.len() >= PEERS_MAX {
+                peers.clear();
+            }
+            let peer = Arc::new(Peer {
+                endpoint: Endpoint::new(address),
+                protocol: Mutex::new(Protocol::Run),
+            });
+            peers.insert(address.to_owned(), peer.clone());
+            peer
+        });
+        Callee {
+            caller: &self.0,
+            app,
+            address,
+            peer,
+        }
+    }
+}
+
+impl Callee<'_> {
+    /// Sends a request in the executor's protocol. `run` is the ID of the job and of the run that
+    /// the request starts.
+    async fn call(
         &self,
-        address: &str,
-        what: &str,
+        method: &str,
+        run: Option<(u64, u64)>,
         body: &impl Serialize,
     ) -> Result<Reply, CallError> {
-        self.ask_within(address, what, None, body).await
+        let known = || {
+            self.peer
+                .protocol
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        let (mut protocol, mut changes) = (*known(), 0);
+        loop {
+            let (status, body) = self.exchange(protocol, method, run, body).await?;
+            let json = serde_json::from_slice::<Value>(&body).ok();
+            let hessian = json.is_none().then(|| rpc::read_response(&body)).flatten();
+            let reply = hessian.as_ref().or(json.as_ref()).and_then(reply);
+            let has_no_path = run.is_some()
+                && reply
+                    .as_ref()
+                    .is_some_and(|it| it.code != 200 && it.message.contains(NO_PATH));
+            let actual = match protocol {
+                _ if hessian.is_some() => Protocol::Hessian,
+                Protocol::Run if has_no_path => Protocol::Trigger,
+                Protocol::Trigger if !has_no_path => Protocol::Trigger,
+                _ => Protocol::Run,
+            };
+            if actual != protocol && changes < 2 {
+                (protocol, changes) = (actual, changes + 1);
+                *known() = actual;
+                continue;
+            }
+            return reply.ok_or_else(|| {
+                self.caller.wrong_answers.fetch_add(1, Relaxed);
+                let why = format!(
+                    "{}: HTTP {status} with a body that is not an executor response",
+                    self.address
+                );
+                if status.is_client_error() {
+                    CallError::NotSent(why)
+                } else {
+                    CallError::NoAnswer(why)
+                }
+            });
+        }
     }
 
-    /// Sends a request to an executor, with optional trace headers.
-    async fn ask_within(
+    async fn exchange(
         &self,
-        address: &str,
-        what: &str,
-        trace: Option<String>,
+        protocol: Protocol,
+        method: &str,
+        run: Option<(u64, u64)>,
         body: &impl Serialize,
-    ) -> Result<Reply, CallError> {
-        let place = Endpoint::new(address).map_err(CallError::NotSent)?;
-        let path = format!("{}/{what}", place.path);
-        let mut request = Request::post(path).header(TOKEN, &*self.token);
-        if let Some(trace) = trace {
-            // SOFATracer's HTTP plugins read only Zipkin's B3 headers.
-            let mut parts = trace.split('-').skip(1);
-            for name in ["X-B3-TraceId", "X-B3-SpanId"] {
-                request = request.header(name, parts.next().unwrap_or_default());
-            }
-            request = request.header("X-B3-Sampled", "1");
-            request = request.header("traceparent", trace);
-        }
-        let bytes_max = match what {
-            "log" => LOG_BYTES_MAX,
-            _ => ANSWER_BYTES_MAX,
+    ) -> Result<(StatusCode, bytes::Bytes), CallError> {
+        let endpoint = self
+            .peer
+            .endpoint
+            .as_ref()
+            .map_err(|why| CallError::NotSent(why.clone()))?;
+        let token = &*self.caller.token;
+        let (path, body) = match protocol {
+            Protocol::Hessian => (
+                "",
+                rpc::write_request(method, &json!(body), token, diwan_clock::unix_ms()),
+            ),
+            Protocol::Trigger if run.is_some() => ("trigger", to_json(body)),
+            _ => (method, to_json(body)),
         };
-        let answer = self.client.exchange(&place, request, body, bytes_max);
-        let (status, body) = answer.await.inspect_err(|why| {
-            if let CallError::NoAnswer(_) = why {
-                self.wrong_answers.fetch_add(1, Relaxed);
-            }
-        })?;
-        let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
-        reply(&answer).ok_or_else(|| {
-            self.wrong_answers.fetch_add(1, Relaxed);
-            let why =
-                format!("{address}: HTTP {status} with a body that is not an executor response");
-            if status.is_client_error() {
-                CallError::NotSent(why)
-            } else {
-                CallError::NoAnswer(why)
-            }
-        })
+        let mut request = Request::post([&endpoint.path, path].join("/"));
+        request = request.header(const { HeaderName::from_static(TOKEN) }, token);
+        if let Ok(app) = HeaderValue::from_str(self.app) {
+            request = request.header(APP, app);
+        }
+        if let Some((job, run)) = run {
+            // SOFATracer's HTTP plugins read only Zipkin's B3 headers.
+            let parent = traceparent(job, run);
+            request = request
+                .header(
+                    const { HeaderName::from_static("x-b3-traceid") },
+                    &parent[3..35],
+                )
+                .header(
+                    const { HeaderName::from_static("x-b3-spanid") },
+                    &parent[36..52],
+                )
+                .header(
+                    const { HeaderName::from_static("x-b3-sampled") },
+                    const { HeaderValue::from_static("1") },
+                )
+                .header(const { HeaderName::from_static("traceparent") }, parent);
+        }
+        let bytes_max = if method == "log" {
+            LOG_BYTES_MAX
+        } else {
+            ANSWER_BYTES_MAX
+        };
+        let response = self
+            .caller
+            .client
+            .exchange(endpoint, request, body, bytes_max)
+            .await;
+        if let Err(CallError::NoAnswer(_)) = response {
+            self.caller.wrong_answers.fetch_add(1, Relaxed);
+        }
+        response
     }
 
     /// Returns whether the executor responds to a heartbeat.
-    pub(super) async fn is_alive(&self, address: &str) -> bool {
-        let answer = self.ask(address, "beat", &json!({})).await;
-        answer.is_ok_and(|answer| answer.code == 200)
+    pub(super) async fn is_alive(&self) -> bool {
+        let reply = self.call("beat", None, &json!({})).await;
+        reply.is_ok_and(|reply| reply.code == 200)
     }
 
     /// Returns whether the executor is running the job or has a run of it queued.
-    pub(super) async fn is_busy(&self, address: &str, job: i32) -> Result<bool, CallError> {
-        let answer = self
-            .ask(address, "idleBeat", &json!({ "jobId": job }))
-            .await?;
-        Ok(answer.code != 200)
+    pub(super) async fn is_busy(&self, job: i32) -> Result<bool, CallError> {
+        Ok(self
+            .call("idleBeat", None, &json!({ "jobId": job }))
+            .await?
+            .code
+            != 200)
     }
 
     /// Requests that the executor kill its runs of a job.
-    pub(super) async fn kill(&self, address: &str, job: i32) -> Result<Reply, CallError> {
-        self.ask(address, "kill", &json!({ "jobId": job })).await
+    pub(super) async fn kill(&self, job: i32) -> Result<Reply, CallError> {
+        self.call("kill", None, &json!({ "jobId": job })).await
     }
 
     /// Fetches a run's log, starting at line `from`. Lines are numbered from 1.
-    pub(super) async fn log(
-        &self,
-        address: &str,
-        run: u64,
-        due_ms: u64,
-        from: u64,
-    ) -> Result<Reply, CallError> {
+    pub(super) async fn log(&self, run: u64, due_ms: u64, from: u64) -> Result<Reply, CallError> {
         let body = json!({
             "logId": run,
             // Both spellings are in use.
@@ -164,29 +292,30 @@ impl Caller {
             "logDateTime": due_ms,
             "fromLineNum": from,
         });
-        self.ask(address, "log", &body).await
+        self.call("log", None, &body).await
     }
 
     /// Returns whether the executor's log shows that it has started a run.
-    pub(super) async fn has_begun(&self, address: &str, run: u64, due_ms: u64) -> bool {
-        let Ok(log) = self.log(address, run, due_ms, 1).await else {
+    pub(super) async fn has_begun(&self, run: u64, due_ms: u64) -> bool {
+        let Ok(log) = self.log(run, due_ms, 1).await else {
             return false;
         };
-        let text = log.content["logContent"].as_str().unwrap_or_default();
-        log.code == 200 && !text.is_empty() && !NO_LOG.iter().any(|none| text.contains(none))
+        // The handler's own lines may contain the same words, so only the first line counts.
+        let text = log.content["logContent"]
+            .as_str()
+            .unwrap_or_default()
+            .trim_start();
+        let text = text.lines().next().unwrap_or_default();
+        let first = text.split("<br>").next().unwrap_or_default();
+        log.code == 200 && !text.is_empty() && !NO_LOG.iter().any(|none| first.contains(none))
     }
 
-    /// Sends a run to an executor.
-    pub(super) async fn run(&self, address: &str, trigger: &Trigger) -> Result<Reply, CallError> {
+    /// Sends a run to the executor. `block` replaces the job's block strategy.
+    pub(super) async fn run(&self, trigger: &Trigger, block: Block) -> Result<Reply, CallError> {
         let Trigger { run, spec, .. } = trigger;
         let (kind, source) = match &spec.script {
             None => ("BEAN", ""),
             Some(script) => (&*script.kind, &*script.source),
-        };
-        let block = match spec.block {
-            Block::SerialExecution => "SERIAL_EXECUTION",
-            Block::DiscardLater => "DISCARD_LATER",
-            Block::CoverEarly => "COVER_EARLY",
         };
         let request = RunRequest {
             job_id: run.job,
@@ -202,16 +331,20 @@ impl Caller {
             broadcast_index: run.shard,
             broadcast_total: run.shards,
         };
-        let trace = traceparent(run.job.unsigned_abs().into(), run.id);
-        let reply = self.ask_within(address, "run", Some(trace.clone()), &request);
-        match reply.await? {
-            reply if reply.code != 200 && reply.message.contains(NO_PATH) => {
-                let trigger = self.ask_within(address, "trigger", Some(trace), &request);
-                trigger.await
-            }
-            reply => Ok(reply),
-        }
+        self.call(
+            "run",
+            Some((run.job.unsigned_abs().into(), run.id)),
+            &request,
+        )
+        .await
     }
+}
+
+fn to_json(body: &impl Serialize) -> Vec<u8> {
+    let mut json = Vec::with_capacity(512);
+    // The requests consist of strings and numbers, which always serialise.
+    let _ = serde_json::to_writer(&mut json, body);
+    json
 }
 
 /// Body of the request that starts a run on an executor.
@@ -221,7 +354,7 @@ struct RunRequest<'a> {
     job_id: i32,
     executor_handler: &'a str,
     executor_params: &'a str,
-    executor_block_strategy: &'a str,
+    executor_block_strategy: Block,
     executor_timeout: u64,
     log_id: u64,
     log_date_time: u64,
@@ -316,7 +449,11 @@ mod tests {
                 is_repeated: false,
             };
             let caller = Caller::new("", Client::new(None));
-            let reply = caller.run(&address, &trigger).await.unwrap();
+            let reply = caller
+                .executor("a", &address)
+                .run(&trigger, Block::default())
+                .await
+                .unwrap();
             assert_eq!((reply.code, served.await.unwrap()), (200, paths));
         }
     }
@@ -340,7 +477,7 @@ mod tests {
                 let (caller, hanging, given_up) =
                     (caller.clone(), hanging.clone(), given_up.clone());
                 tokio::spawn(async move {
-                    caller.is_alive(&hanging).await;
+                    caller.executor("a", &hanging).is_alive().await;
                     given_up.fetch_add(1, Relaxed);
                 });
             }
@@ -356,7 +493,7 @@ mod tests {
             }
         });
         for _ in 0..20 {
-            assert!(caller.is_alive(&working).await);
+            assert!(caller.executor("a", &working).is_alive().await);
         }
         // With one queue for all executors, these calls would have waited for a full batch of
         // timeouts.

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use diwan_http::client::{self, Error, Limits, Origin, Reuse};
 use diwan_http::{StatusCode, header, request};
 use diwan_net::ClientTls;
-use serde::Serialize;
 
 use super::shares::Shares;
 
@@ -79,14 +78,13 @@ impl Client {
         &self,
         endpoint: &Endpoint,
         request: request::Builder,
-        body: &impl Serialize,
+        body: Vec<u8>,
         bytes_max: usize,
     ) -> Result<(StatusCode, Bytes), CallError> {
         let (origin, host) = (&endpoint.origin, endpoint.origin.address());
         let _call = self.shares.begin(host).await;
-        let body = serde_json::to_vec(body);
-        let body = body.map_err(|error| CallError::NotSent(format!("{host}: {error}")))?;
-        let request = request.header(header::CONTENT_TYPE, "application/json;charset=UTF-8");
+        let json = const { header::HeaderValue::from_static("application/json;charset=UTF-8") };
+        let request = request.header(header::CONTENT_TYPE, json);
         let connect_timeout = if origin.is_tls() {
             TLS_CONNECT_TIMEOUT
         } else {

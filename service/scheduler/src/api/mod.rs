@@ -1,20 +1,24 @@
 //! The scheduler's I/O layer: the admin API, the XXL-JOB admin protocol, and dispatch to executors.
 
+mod accepted;
+mod access;
 mod admin;
 mod alarm;
 mod callback;
 mod dispatch_queue;
 mod executor;
 mod http;
+mod mail;
 mod send;
 mod shares;
 mod watch;
 mod why;
 mod xxl_admin;
+pub(crate) mod xxl_web;
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use diwan_net::{ClientTls, Workers};
@@ -28,9 +32,12 @@ use crate::state::{Command, CommandResult, Effect, Rejection, Scheduler};
 use dispatch_queue::Lines;
 use executor::Caller;
 use http::Client;
+use send::Sender;
 
 pub use self::admin::ADMIN_BODY_BYTES_MAX;
+pub(crate) use access::Access;
 pub use executor::traceparent;
+pub use mail::{MailError, MailSettings, Mailer, SmtpTls};
 pub use xxl_admin::{CALLBACK_BYTES_MAX, TOKEN, admin};
 
 /// Time for which an operator's change waits for a leader.
@@ -61,7 +68,9 @@ pub enum ChangeError {
 pub struct Jobs {
     host: Host<Scheduler>,
     caller: Caller,
+    mailer: Mailer,
     refused: Arc<AtomicU64>,
+    rejected_forms: Arc<AtomicU64>,
 }
 
 impl Jobs {
@@ -79,21 +88,31 @@ impl Jobs {
         token: &str,
         trust: Option<ClientTls>,
         metrics: Arc<LocalMetrics>,
+        mailer: Mailer,
     ) -> io::Result<Self> {
         let caller = Caller::new(token, Client::new(trust));
         let calls = caller.clone();
         let lines = Lines::default();
         let thread = Workers::start("diwan-job", Some(1))?;
         let watcher = thread.clone();
-        let (sent, sent_runs) = mpsc::unbounded_channel();
+        let (watched, watched_runs) = mpsc::unbounded_channel();
+        let (accepted, accepted_runs) = mpsc::unbounded_channel();
+        let (recorded, mails, sender) = (watched.clone(), mailer.clone(), OnceLock::new());
         let effects = move |host: &Host<Scheduler>, effect| match effect {
             Effect::Plan(request) => {
                 let host = host.clone();
                 tokio::spawn(async move { submit(&host, request.answer()).await });
             }
             Effect::Send(trigger) => {
-                let (host, calls, lines) = (host.clone(), calls.clone(), lines.clone());
-                let sent = sent.clone();
+                let sender = sender.get_or_init(|| {
+                    Arc::new(Sender {
+                        host: host.clone(),
+                        caller: calls.clone(),
+                        accepted: accepted.clone(),
+                        watched: watched.clone(),
+                    })
+                });
+                let (sender, lines) = (sender.clone(), lines.clone());
                 // Queue the run before spawning its task, while effects are still in log order.
                 let mut begun = lines.begin(&trigger);
                 thread.spawn(0, move || async move {
@@ -106,7 +125,7 @@ impl Jobs {
                         }
                         begun = lines.begin(&trigger);
                     };
-                    send::run(host, calls, trigger, mark, sent).await;
+                    sender.run(trigger, mark).await;
                 });
             }
             Effect::Alarm(alarm) => {
@@ -114,17 +133,23 @@ impl Jobs {
                     host.clone(),
                     calls.clone(),
                     metrics.clone(),
+                    mails.clone(),
                     *alarm,
                 ));
             }
         };
         let host = diwan_service_host::start(options, effects, |()| {});
-        let (watched, calls) = (host.clone(), caller.clone());
-        watcher.spawn(0, move || watch::watch(watched, calls, sent_runs));
+        let (watching, recording, calls) = (host.clone(), host.clone(), caller.clone());
+        watcher.spawn(0, move || watch::watch(watching, calls, watched_runs));
+        watcher.spawn(0, move || {
+            accepted::record(recording, accepted_runs, recorded)
+        });
         Ok(Self {
             host,
             caller,
+            mailer,
             refused: Arc::default(),
+            rejected_forms: Arc::default(),
         })
     }
 
@@ -151,17 +176,35 @@ impl Jobs {
     /// Returns the number of calls to executors that timed out or got an invalid response since
     /// startup.
     pub fn wrong_answers(&self) -> u64 {
-        self.caller.wrong_answers.load(Relaxed)
+        self.caller.wrong_answers()
     }
 
     /// Returns the number of failed TLS handshakes with `https://` addresses since startup.
     pub fn distrusted(&self) -> u64 {
-        self.caller.client.distrusted.load(Relaxed)
+        self.caller.distrusted()
+    }
+
+    /// Returns the number of requests to XXL-JOB's web API that have failed since startup.
+    pub fn rejected_forms(&self) -> u64 {
+        self.rejected_forms.load(Relaxed)
+    }
+
+    /// Returns the number of alarm emails that were not delivered since startup.
+    pub fn undelivered_mails(&self) -> u64 {
+        self.mailer.undelivered()
     }
 
     /// Returns the archive of old runs.
     pub fn archive(&self) -> Option<&diwan_archive::Archive> {
         self.host.state().archive()
+    }
+}
+
+/// Returns the wall time of the last entry, or `u64::MAX` if this node has not applied one yet.
+fn last_entry_ms(host: &Host<Scheduler>) -> u64 {
+    match host.state().now().0 {
+        0 => u64::MAX,
+        _ => host.state().lock().now_ms(),
     }
 }
 

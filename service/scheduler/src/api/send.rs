@@ -4,21 +4,27 @@ use std::time::Duration;
 
 use diwan_service_host::Host;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
+use super::accepted::Accepted;
 use super::dispatch_queue::Mark;
-use super::executor::{Caller, Reply};
+use super::executor::{Callee, Caller};
 use super::http::CallError;
 use super::submit;
 use super::watch::SentRun;
-use crate::state::{Block, Command, LATE_MS, Outcome, Route, RunState, Scheduler, Trigger};
+use crate::state::{
+    Block, Command, LATE_MS, Outcome, Overlap, Route, RunState, Scheduler, Trigger,
+};
 
 /// Delay between attempts to find an executor.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Delay before a run is offered to a busy executor again.
 const BUSY_PAUSE: Duration = Duration::from_secs(1);
-/// Part of the Java executor's response if the run is already in its queue.
-const HAS_IT: &str = "repeate trigger";
+/// Part of the Java executor's response if the run is already in its queue. The response starts
+/// with "repeate" from 2.1.0 to 3.4.0, and with "repeat" since 3.4.1.
+///
+/// Source: xuxueli/xxl-job:xxl-job-core/src/main/java/com/xxl/job/core/thread/JobThread.java
+const HAS_IT: &str = "trigger job, logId";
 
 /// Returns the delay until a run is sent, in milliseconds. It follows the wall clock, unless that
 /// clock was set back after the run was decided at `decided_ms`.
@@ -30,199 +36,268 @@ fn wait_ms(send_at_ms: u64, decided_ms: u64, wall_ms: u64) -> u64 {
     }
 }
 
-/// Returns the time to send a run, on the monotonic clock.
-pub(super) fn send_at(host: &Host<Scheduler>, trigger: &Trigger) -> Instant {
-    let decided_ms = host.state().lock().now_ms();
-    let wait_ms = wait_ms(trigger.run.send_at_ms, decided_ms, host.state().wall_ms());
-    Instant::now() + Duration::from_millis(wait_ms)
+/// Sends runs to executors.
+pub(super) struct Sender {
+    pub(super) host: Host<Scheduler>,
+    pub(super) caller: Caller,
+    pub(super) accepted: mpsc::UnboundedSender<Accepted>,
+    pub(super) watched: mpsc::UnboundedSender<SentRun>,
 }
 
-/// Sends a run to an executor after the job's earlier runs, unless one already has it. Then passes
-/// it to the task that watches for its result.
-pub(super) async fn run(
-    host: Host<Scheduler>,
-    caller: Caller,
-    trigger: Box<Trigger>,
-    mark: Mark,
-    sent: mpsc::UnboundedSender<SentRun>,
-) {
-    let (run, job, is_repeated) = (trigger.run.id, trigger.run.job, trigger.is_repeated);
-    if trigger.run.state == RunState::Decided {
-        let at = send_at(&host, &trigger);
-        // Free the memory while sleeping, because many runs may be waiting.
-        drop(trigger);
-        sleep_until(at).await;
-        if !Box::pin(deliver(&host, &caller, (run, is_repeated), &mark)).await {
+/// The result of offering a run to one executor.
+enum Offer {
+    /// The executor has the run, or may have it.
+    Accepted,
+    /// The executor did not receive the run, for this reason.
+    Unavailable(String),
+    /// The executor cannot accept the run before it has finished another one.
+    Busy(Outcome),
+    Rejected(Outcome),
+}
+
+impl Sender {
+    /// Sends a run to an executor after the job's earlier runs, unless one already has it. Then
+    /// passes it to the task that watches for its result.
+    pub(super) async fn run(&self, trigger: Box<Trigger>, mark: Mark) {
+        if trigger.run.state != RunState::Decided {
+            // The receiver is dropped when the node shuts down.
+            let _ = self.watched.send(SentRun::new(&trigger, mark));
             return;
         }
+        let (state, run, is_repeated) = (self.host.state(), trigger.run.id, trigger.is_repeated);
+        let decided_ms = state.lock().now_ms();
+        let wait_ms = wait_ms(trigger.run.send_at_ms, decided_ms, state.wall_ms());
+        // Free the memory while sleeping, because many runs may be waiting.
+        drop(trigger);
+        if wait_ms > 0 {
+            sleep(Duration::from_millis(wait_ms)).await;
+        }
+        Box::pin(self.deliver(run, is_repeated, mark)).await;
     }
-    // The receiver is dropped when the node shuts down.
-    let _ = sent.send(SentRun::new(
-        run,
-        job,
-        is_repeated,
-        last_entry_ms(&host),
-        mark,
-    ));
-}
 
-/// Returns the wall time of the last entry, or `u64::MAX` if this node has not applied one yet.
-fn last_entry_ms(host: &Host<Scheduler>) -> u64 {
-    match host.state().now().0 {
-        0 => u64::MAX,
-        _ => host.state().lock().now_ms(),
-    }
-}
-
-/// Dispatches a run and records the outcome. Returns false if the run no longer needs to be sent,
-/// for example because its job was changed.
-async fn deliver(
-    host: &Host<Scheduler>,
-    caller: &Caller,
-    (run, is_repeated): (u64, bool),
-    mark: &Mark,
-) -> bool {
-    let due = Instant::now();
-    // If the previous run found no executor, its search time counts toward this run's timeout.
-    let looks_since = if mark.turn().await {
-        due
-    } else {
-        Instant::now()
-    };
-    let Some(current) = host.state().lock().to_send(run) else {
-        return false;
-    };
-    let trigger = Trigger {
-        is_repeated,
-        ..current
-    };
-    let outcome = bring(host, caller, &trigger, looks_since).await;
-    mark.leave(matches!(
-        outcome,
-        Some(Command::Refused { executor: None, .. })
-    ));
-    let Some(outcome) = outcome else {
-        return true;
-    };
-    let executor = match &outcome {
-        Command::Sent { executor, .. } => Some(executor.clone()),
-        _ => None,
-    };
-    let is_refused = matches!(submit(host, outcome).await, Ok(Err(_)));
-    if let Some(executor) = executor.filter(|_| is_refused)
-        && state(host, run).is_some_and(|it| it == RunState::Killed)
-    {
-        // An operator killed the run while it was being sent.
-        let _ = caller.kill(&executor, trigger.run.job).await;
-    }
-    true
-}
-
-fn state(host: &Host<Scheduler>, run: u64) -> Option<RunState> {
-    host.state().lock().run(run).map(|run| run.state)
-}
-
-/// Returns the executors of the run's application, with the chosen executor first.
-fn addresses(host: &Host<Scheduler>, trigger: &Trigger) -> Vec<String> {
-    let chosen = trigger.run.executor.as_deref();
-    let state = host.state().lock();
-    let mut addresses: Vec<String> = state
-        .addresses(&trigger.spec.app)
-        .map(str::to_owned)
-        .collect();
-    addresses.sort_by_key(|address| Some(&**address) != chosen);
-    addresses
-}
-
-/// Offers a run to executors and returns the command that records the outcome. Returns `None` if
-/// the run was resolved in the meantime.
-async fn bring(
-    host: &Host<Scheduler>,
-    caller: &Caller,
-    trigger: &Trigger,
-    looks_since: Instant,
-) -> Option<Command> {
-    let run = trigger.run.id;
-    let sent = |executor: &str| {
-        let executor = executor.to_owned();
-        Some(Command::Sent { run, executor })
-    };
-    if trigger.is_repeated {
-        for address in addresses(host, trigger) {
-            if caller.has_begun(&address, run, trigger.run.due_ms).await {
-                return sent(&address);
+    /// Dispatches a run and records the outcome, unless its job was changed in the meantime.
+    async fn deliver(&self, run: u64, is_repeated: bool, mark: Mark) {
+        let due = Instant::now();
+        // If the previous run found no executor, its search time counts toward this run's timeout.
+        let looks_since = if mark.turn().await {
+            due
+        } else {
+            Instant::now()
+        };
+        let Some(current) = self.host.state().lock().to_send(run) else {
+            return;
+        };
+        if current.run.has_steps() {
+            mark.leave(false);
+            let _ = submit(&self.host, Command::Begin(run)).await;
+            return;
+        }
+        let trigger = Trigger {
+            is_repeated,
+            ..current
+        };
+        let outcome = self.bring(&trigger, looks_since).await;
+        mark.leave(matches!(
+            outcome,
+            Some(Command::Refused { executor: None, .. })
+        ));
+        let watch = SentRun::new(&trigger, mark);
+        match outcome {
+            // If an operator kills the run from now on, the request goes to the right executor.
+            Some(Command::Sent { executor, .. })
+                if trigger.run.executor.as_ref() == Some(&executor)
+                    && self.state(run) != Some(RunState::Killed) =>
+            {
+                let _ = self.accepted.send(Accepted {
+                    run,
+                    executor,
+                    watch,
+                });
+                return;
             }
+            Some(outcome) => Box::pin(self.record(&trigger, outcome)).await,
+            None => {}
+        }
+        let _ = self.watched.send(watch);
+    }
+
+    async fn record(&self, trigger: &Trigger, outcome: Command) {
+        let is_refused = matches!(submit(&self.host, outcome.clone()).await, Ok(Err(_)));
+        if let Command::Sent { run, executor } = outcome
+            && is_refused
+            && self.state(run) == Some(RunState::Killed)
+        {
+            // An operator killed the run while it was being sent.
+            let _ = self
+                .caller
+                .executor(&trigger.spec.app, &executor)
+                .kill(trigger.run.job)
+                .await;
         }
     }
-    let mut until = looks_since + Duration::from_millis(LATE_MS);
-    let mut was_refused = false;
-    let mut why = format!("no executor of {:?} is registered", trigger.spec.app);
-    loop {
-        let mut pause = PAUSE;
-        for address in addresses(host, trigger) {
-            if state(host, run)? != RunState::Decided {
-                return None;
+
+    fn state(&self, run: u64) -> Option<RunState> {
+        self.host.state().lock().run(run).map(|run| run.state)
+    }
+
+    /// Returns the executors that may receive a run, with the chosen executor first.
+    fn addresses(&self, Trigger { run, spec, .. }: &Trigger) -> Vec<String> {
+        // Elsewhere, the block strategy could skip or kill a shard because of this one. Only a
+        // retry moves the shard, because the log then records that before any executor is called.
+        if run.shards > 1 && spec.block != Block::SerialExecution && run.executor.is_some() {
+            return Vec::from_iter(run.executor.clone());
+        }
+        let mut addresses = self
+            .host
+            .state()
+            .lock()
+            .candidates(&spec.app, &run.addresses);
+        addresses.sort_by_key(|address| Some(address) != run.executor.as_ref());
+        addresses
+    }
+
+    /// Returns the executor that has started a run which an earlier leader may have sent.
+    async fn find(&self, trigger: &Trigger) -> Option<String> {
+        for address in self.addresses(trigger) {
+            let executor = self.caller.executor(&trigger.spec.app, &address);
+            if executor.has_begun(trigger.run.id, trigger.run.due_ms).await {
+                return Some(address);
             }
-            let is_fit = match trigger.spec.route {
-                Route::Failover => caller.is_alive(&address).await,
-                Route::Busyover => caller.is_busy(&address, trigger.run.job).await == Ok(false),
-                _ => true,
-            };
-            if !is_fit {
-                why = format!("executor {address} is busy or not responding");
-                continue;
+        }
+        None
+    }
+
+    /// Offers a run to executors and returns the command that records the outcome. Returns `None`
+    /// if the run was resolved in the meantime.
+    async fn bring(&self, trigger: &Trigger, looks_since: Instant) -> Option<Command> {
+        let (run, app) = (trigger.run.id, &trigger.spec.app);
+        let mut until = looks_since + Duration::from_millis(LATE_MS);
+        let (mut was_rejected, mut unavailable) = (false, None);
+        loop {
+            if trigger.is_repeated
+                && let Some(executor) = Box::pin(self.find(trigger)).await
+            {
+                return Some(Command::Sent { run, executor });
             }
-            match caller.run(&address, trigger).await {
-                Ok(Reply { code: 200, .. }) => return sent(&address),
-                Ok(reply) if reply.message.contains(HAS_IT) => return sent(&address),
-                Ok(reply) => {
-                    let code = i32::try_from(reply.code).unwrap_or(500);
-                    let is_busy = trigger.spec.block != Block::CoverEarly
-                        && caller.is_busy(&address, trigger.run.job).await == Ok(true);
-                    if is_busy && trigger.spec.block == Block::DiscardLater {
-                        let on = host.state().lock().running(&trigger.run, &address);
-                        let message = match on {
-                            Some(on) => format!("run {on} was still running: {}", reply.message),
-                            None => reply.message,
-                        };
-                        let message = super::xxl_admin::shortened(message);
+            let mut pause = PAUSE;
+            for address in self.addresses(trigger) {
+                let overlap = {
+                    let all = self.host.state().lock();
+                    all.run(run).filter(|run| run.state == RunState::Decided)?;
+                    all.overlap(&trigger.run, &address)
+                };
+                let block = match overlap {
+                    Some(Overlap::OtherShard) => Block::SerialExecution,
+                    _ => trigger.spec.block,
+                };
+                match offer(
+                    &self.caller.executor(app, &address),
+                    trigger,
+                    block,
+                    overlap,
+                )
+                .await
+                {
+                    Offer::Accepted => {
+                        return Some(Command::Sent {
+                            run,
+                            executor: address,
+                        });
+                    }
+                    Offer::Unavailable(why) => {
+                        unavailable = Some(why);
+                        continue;
+                    }
+                    Offer::Busy(mut outcome) if block == Block::DiscardLater => {
+                        if let Some(other) =
+                            self.host.state().lock().running(&trigger.run, &address)
+                        {
+                            outcome = Outcome::new(
+                                outcome.code,
+                                format!("run {other} was still running: {}", outcome.message),
+                            );
+                        }
                         return Some(Command::Skipped {
                             run,
                             executor: address,
-                            outcome: Outcome { code, message },
+                            outcome,
                         });
                     }
+                    Offer::Busy(_) => pause = BUSY_PAUSE,
                     // The Go and Node.js executors have no queue. One that is idle now may have
                     // been busy when it rejected the run, so retry once.
-                    let is_first = !std::mem::replace(&mut was_refused, true);
-                    if is_busy || (is_first && trigger.spec.block == Block::SerialExecution) {
-                        pause = if is_busy { BUSY_PAUSE } else { PAUSE };
-                        until = Instant::now() + Duration::from_millis(LATE_MS);
-                        break;
+                    Offer::Rejected(_) if block == Block::SerialExecution && !was_rejected => {}
+                    Offer::Rejected(outcome) => {
+                        return Some(Command::Refused {
+                            run,
+                            executor: Some(address),
+                            outcome,
+                        });
                     }
-                    return Some(refused(run, Some(address), code, reply.message));
                 }
-                Err(CallError::NotSent(error)) => why = error,
-                // The executor may have started the run, so sending it again could run it twice.
-                Err(CallError::NoAnswer(error)) => {
-                    tracing::warn!(run, %error, "no valid response from the executor: it may or may not have started the run");
-                    return sent(&address);
-                }
+                was_rejected = true;
+                until = Instant::now() + Duration::from_millis(LATE_MS);
+                break;
             }
+            if Instant::now() > until {
+                let why =
+                    unavailable.unwrap_or_else(|| format!("no executor of {app:?} is registered"));
+                return Some(Command::Refused {
+                    run,
+                    executor: None,
+                    outcome: Outcome::new(500, why),
+                });
+            }
+            sleep(pause).await;
         }
-        if Instant::now() > until {
-            return Some(refused(run, None, 500, why));
-        }
-        sleep(pause).await;
     }
 }
 
-fn refused(run: u64, executor: Option<String>, code: i32, message: String) -> Command {
-    let message = super::xxl_admin::shortened(message);
-    Command::Refused {
-        run,
-        executor,
-        outcome: Outcome { code, message },
+async fn offer(
+    executor: &Callee<'_>,
+    trigger: &Trigger,
+    block: Block,
+    overlap: Option<Overlap>,
+) -> Offer {
+    // These calls are boxed, so that the future of an ordinary run stays small.
+    let is_busy = || Box::pin(executor.is_busy(trigger.run.job));
+    let is_fit = match trigger.spec.route {
+        Route::Failover => Box::pin(executor.is_alive()).await,
+        Route::Busyover => is_busy().await == Ok(false),
+        _ => true,
+    };
+    if !is_fit {
+        return Offer::Unavailable(format!(
+            "executor {} is busy or not responding",
+            executor.address
+        ));
+    }
+    if overlap == Some(Overlap::OtherCode)
+        && block != Block::CoverEarly
+        && is_busy().await == Ok(true)
+    {
+        return Offer::Busy(Outcome::new(
+            500,
+            "it has an earlier version of the job".to_owned(),
+        ));
+    }
+    match executor.run(trigger, block).await {
+        Ok(reply) if reply.code == 200 || reply.message.contains(HAS_IT) => Offer::Accepted,
+        Ok(reply) => {
+            let outcome = Outcome::new(i32::try_from(reply.code).unwrap_or(500), reply.message);
+            if block != Block::CoverEarly && is_busy().await == Ok(true) {
+                Offer::Busy(outcome)
+            } else {
+                Offer::Rejected(outcome)
+            }
+        }
+        Err(CallError::NotSent(why)) => Offer::Unavailable(why),
+        // The executor may have started the run, so sending it again could run it twice.
+        Err(CallError::NoAnswer(error)) => {
+            let run = trigger.run.id;
+            tracing::warn!(run, %error, "no valid response from the executor: it may or may not have started the run");
+            Offer::Accepted
+        }
     }
 }
 

@@ -10,9 +10,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::dispatch_queue::Mark;
-use super::executor::Caller;
-use super::submit;
-use crate::state::{Command, Outcome, Run, RunState, Scheduler};
+use super::executor::{Callee, Caller};
+use super::{last_entry_ms, submit};
+use crate::state::{Command, Outcome, Run, RunState, Scheduler, Trigger};
 
 /// Delay before an executor is first polled about a run. It doubles, up to the maximum, while the
 /// run is still active.
@@ -26,7 +26,7 @@ pub(super) struct SentRun {
     run: u64,
     job: i32,
     is_repeated: bool,
-    /// The wall time at which an executor accepted the run.
+    /// The wall time at which the log recorded that an executor has accepted the run.
     taken_ms: u64,
     /// Delay until the executor is polled next.
     pause: Duration,
@@ -37,12 +37,12 @@ pub(super) struct SentRun {
 }
 
 impl SentRun {
-    pub(super) fn new(run: u64, job: i32, is_repeated: bool, taken_ms: u64, mark: Mark) -> Self {
+    pub(super) fn new(trigger: &Trigger, mark: Mark) -> Self {
         let mut sent = Self {
-            run,
-            job,
-            is_repeated,
-            taken_ms,
+            run: trigger.run.id,
+            job: trigger.run.job,
+            is_repeated: trigger.is_repeated,
+            taken_ms: u64::MAX,
             pause: PAUSE,
             times_over: 0,
             times_silent: 0,
@@ -73,7 +73,10 @@ pub(super) async fn watch(
     loop {
         tokio::select! {
             run = sent.recv() => match run {
-                Some(run) => drop(waiting.insert(tick(run.pause), run)),
+                Some(run) => {
+                    let run = SentRun { taken_ms: last_entry_ms(&host), ..run };
+                    waiting.insert(tick(run.pause), run);
+                }
                 None => return,
             },
             Some(run) = asked.join_next() => if let Ok(Some(run)) = run {
@@ -104,13 +107,18 @@ pub(super) async fn watch(
 /// twice found idle or on later runs, or fails to respond three times. A result that arrives later
 /// is still applied.
 async fn ask(host: Host<Scheduler>, caller: Caller, mut sent: SentRun) -> Option<SentRun> {
-    let executor = host.state().lock().run(sent.run)?.executor.clone()?;
-    let message = match caller.is_busy(&executor, sent.job).await {
+    let (app, address) = {
+        let all = host.state().lock();
+        let run = all.run(sent.run)?;
+        (all.app_of(run).to_owned(), run.executor.clone()?)
+    };
+    let executor = caller.executor(&app, &address);
+    let message = match executor.is_busy(sent.job).await {
         Ok(false) => {
             sent.times_over += 1;
             "the executor is idle but reported no result"
         }
-        Ok(true) if is_past(&host, &caller, &sent).await => {
+        Ok(true) if is_past(&host, &executor, &sent).await => {
             sent.times_over += 1;
             "the executor has started later runs but reported no result for this one"
         }
@@ -141,17 +149,16 @@ async fn ask(host: Host<Scheduler>, caller: Caller, mut sent: SentRun) -> Option
 /// Returns whether a busy executor has moved on to a later run of the job. It executes runs one at
 /// a time, in order of arrival. The log's end marker cannot be used, because some executors set it
 /// whenever they reach the end of the file.
-async fn is_past(host: &Host<Scheduler>, caller: &Caller, sent: &SentRun) -> bool {
+async fn is_past(host: &Host<Scheduler>, executor: &Callee<'_>, sent: &SentRun) -> bool {
     let later = host.state().lock().later(sent.run, sent.taken_ms);
     match later.as_deref() {
         None => false,
         Some(Run {
             state: RunState::Running,
-            executor: Some(executor),
             id,
             due_ms,
             ..
-        }) => caller.has_begun(executor, *id, *due_ms).await,
+        }) => executor.has_begun(*id, *due_ms).await,
         Some(_) => true,
     }
 }

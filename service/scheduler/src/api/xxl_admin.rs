@@ -12,106 +12,143 @@ use axum::routing::post;
 use axum::{Json, Router};
 use bytes::Bytes;
 use diwan_auth::constant_time_eq;
+use diwan_service_host::{Service as _, SubmitError};
+use diwan_xxl::rpc;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::task::JoinSet;
 
 use super::http::Endpoint;
 use super::{Jobs, callback};
-use crate::state::Command;
+use crate::state::{Command, Scheduler};
 
 /// Header that carries the access token, in both directions.
 pub const TOKEN: &str = "xxl-job-access-token";
+/// The same header in XXL-JOB 2.1.1 and 2.1.2.
+const TOKEN_OF_2_1: &str = "xxl-rpc-access-token";
 /// Timeout for committing an executor's request. The Python executor waits 10 s and reports a
 /// failure if it is rejected. The Java executor times out after 3 s and retries.
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(8);
 /// Maximum size of a callback. After an outage, the Java executor sends all buffered results at
 /// once, at up to 50 KB each.
 pub const CALLBACK_BYTES_MAX: usize = 64 << 20;
-/// Maximum length of a run's result message, in bytes.
-const MESSAGE_BYTES_MAX: usize = 2_000;
 const NAME_BYTES_MAX: usize = 255;
-/// Results of one callback that are submitted at the same time. Each needs a task.
-const SUBMITTED_MAX: usize = 1_024;
 
-/// Returns the routes below `/xxl-job-admin`.
+/// The context path of XXL-JOB up to 3.4.0. Later releases have none.
+pub(crate) const CONTEXT_PATH: &str = "/xxl-job-admin";
+
+/// The reason why an executor's request has failed.
+enum Failure {
+    Invalid(String),
+    /// The log is unavailable, so the executor should retry.
+    Log(SubmitError),
+}
+
+/// Returns the routes for executors, with and without XXL-JOB's context path.
 pub fn admin(jobs: Jobs) -> Router {
     Router::new()
-        .route("/xxl-job-admin/api/{what}", post(answer))
+        .route("/xxl-job-admin/api/{what}", post(respond))
+        .route("/api/{what}", post(respond))
+        .route("/xxl-job-admin/api", post(respond_in_hessian))
         .layer(DefaultBodyLimit::max(CALLBACK_BYTES_MAX))
         .with_state(jobs)
 }
 
-/// Builds a response with HTTP status 200, which some executors require. Executors read the result
-/// from `code`.
-fn reply(code: u16, message: Option<String>) -> Response {
-    let answer = json!({ "code": code, "msg": message, "content": null, "data": null });
-    Json(answer).into_response()
-}
-
-async fn answer(
+async fn respond(
     State(jobs): State<Jobs>,
     Path(what): Path<String>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
-    let token = headers
-        .get(TOKEN)
-        .map_or(&b""[..], |token| token.as_bytes());
-    if !jobs.caller.token.is_empty() && !constant_time_eq(token, &*jobs.caller.token) {
+    let token = headers.get(TOKEN).or_else(|| headers.get(TOKEN_OF_2_1));
+    let token = token.map_or(&b""[..], |token| token.as_bytes());
+    let (code, message) = match execute(&jobs, &what, token, &body).await {
+        Ok(()) => (200, None),
+        Err(Failure::Invalid(why)) => (500, Some(why)),
+        Err(Failure::Log(why)) => {
+            return (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response();
+        }
+    };
+    // Some executors require the HTTP status 200, and read the result from `code`.
+    Json(json!({ "code": code, "msg": message, "content": null, "data": null })).into_response()
+}
+
+/// Serves the executors of XXL-JOB 2.1.0.
+async fn respond_in_hessian(State(jobs): State<Jobs>, body: Bytes) -> Response {
+    let Some(request) = rpc::read_request(&body) else {
         jobs.refused.fetch_add(1, Relaxed);
-        return reply(500, Some("The access token is wrong.".into()));
+        return (
+            StatusCode::BAD_REQUEST,
+            "the body is not a request of xxl-rpc",
+        )
+            .into_response();
+    };
+    let argument = request.argument.to_string();
+    let (code, message) = match execute(
+        &jobs,
+        &request.method,
+        request.token.as_bytes(),
+        argument.as_bytes(),
+    )
+    .await
+    {
+        Ok(()) => (200, None),
+        Err(Failure::Invalid(why)) => (500, Some(why)),
+        Err(Failure::Log(why)) => (500, Some(why.to_string())),
+    };
+    rpc::write_response(&request.id, code, message.as_deref()).into_response()
+}
+
+async fn execute(jobs: &Jobs, what: &str, token: &[u8], body: &[u8]) -> Result<(), Failure> {
+    let expected = jobs.caller.token();
+    if !expected.is_empty() && !constant_time_eq(token, expected) {
+        jobs.refused.fetch_add(1, Relaxed);
+        return Err(Failure::Invalid("The access token is wrong.".into()));
     }
-    let submitted = match &*what {
-        "registry" | "registryRemove" => match registration(&body, what == "registry") {
-            Ok(command) => Ok(submit(&jobs, [command].into_iter()).await),
+    let submitted = match what {
+        "registry" | "registryRemove" => match registration(body, what == "registry") {
+            Ok(command) => Ok(submit(jobs, [command].into_iter()).await),
             Err(why) => Err(why),
         },
-        "callback" => match callback::results(&body) {
+        "callback" => match callback::results(body) {
             Ok(results) => {
-                let commands = results.into_iter();
-                let commands = commands.map(|(run, outcome)| Command::Result { run, outcome });
-                Ok(submit(&jobs, commands).await)
+                let commands = results
+                    .into_iter()
+                    .map(|(run, outcome)| Command::Result { run, outcome });
+                Ok(submit(jobs, commands).await)
             }
             Err(why) => Err(why),
         },
         _ => Err(format!("unknown API method {what:?}")),
     };
-    submitted.unwrap_or_else(|why| {
+    let submitted = submitted.map_err(|why| {
         tracing::warn!(%what, %why, "rejected a request from an executor");
         jobs.refused.fetch_add(1, Relaxed);
-        reply(500, Some(why))
-    })
+        Failure::Invalid(why)
+    });
+    submitted?.map_err(Failure::Log)
 }
 
-async fn submit(jobs: &Jobs, mut commands: impl Iterator<Item = Command>) -> Response {
-    // Commands that are submitted together share a log entry.
-    let mut submitted = JoinSet::new();
+/// Commits the commands. A stale or duplicate result is acknowledged too, or the executor would
+/// resend it forever.
+async fn submit(
+    jobs: &Jobs,
+    mut commands: impl Iterator<Item = Command>,
+) -> Result<(), SubmitError> {
     loop {
-        for command in commands.by_ref().take(SUBMITTED_MAX - submitted.len()) {
-            let host = jobs.host.clone();
-            submitted.spawn(async move { host.submit_repeatedly(command, CALLBACK_TIMEOUT).await });
+        let batch = Vec::from_iter(commands.by_ref().take(Scheduler::BATCH_MAX));
+        if batch.is_empty() {
+            return Ok(());
         }
-        let Some(answer) = submitted.join_next().await else {
-            return reply(200, None);
-        };
-        match answer {
-            Ok(Ok(Ok(_))) => {}
-            // Acknowledge a stale or duplicate result, or the executor would resend it forever.
-            Ok(Ok(Err(why))) => {
-                tracing::debug!(%why, "ignored a stale or duplicate result from an executor")
-            }
-            Ok(Err(why)) => {
-                return (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response();
-            }
-            Err(why) => return (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response(),
-        }
+        jobs.host
+            .submit_all_repeatedly(batch, CALLBACK_TIMEOUT)
+            .await?;
     }
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Registration {
+    #[serde(alias = "registGroup")]
     registry_group: String,
     registry_key: String,
     registry_value: String,
@@ -143,10 +180,4 @@ pub(super) fn text(value: &Value) -> String {
         Value::String(text) => text.clone(),
         other => other.to_string(),
     }
-}
-
-pub(super) fn shortened(mut text: String) -> String {
-    text.truncate(text.floor_char_boundary(MESSAGE_BYTES_MAX));
-    text.shrink_to_fit();
-    text
 }

@@ -64,6 +64,16 @@ pub(crate) fn read(jobs: &Jobs, readings: &Readings) {
             "Failed TLS handshakes with executors or alarm webhooks, such as for an untrusted certificate",
             jobs.distrusted(),
         ),
+        (
+            "xxl_requests_failed_total",
+            "Requests to XXL-JOB's web API on this node that were rejected or have failed",
+            jobs.rejected_forms(),
+        ),
+        (
+            "emails_undelivered_total",
+            "Alarm emails that this node could not deliver",
+            jobs.undelivered_mails(),
+        ),
     ];
     readings.add_all("diwan_scheduler_", figures);
 }

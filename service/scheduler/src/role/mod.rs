@@ -1,6 +1,5 @@
 //! The `job` role: the scheduler's settings, port and replicated log.
 
-mod access;
 mod metrics;
 mod spans;
 
@@ -10,6 +9,7 @@ use std::path::PathBuf;
 use axum::Router;
 use axum::http::request::Parts;
 use diwan_archive::Status;
+use diwan_auth::Login;
 use diwan_http::server::Syntax;
 use diwan_metrics::Readings;
 use diwan_net::ClientTls;
@@ -19,22 +19,39 @@ use diwan_role::{
     role_section,
 };
 use diwan_service_host::{Options, Service as _};
+use jiff::tz::TimeZone;
 
-use crate::api::{self, Jobs};
+use crate::api::{self, Access, Jobs, MailSettings, Mailer, SmtpTls, xxl_web};
 use crate::state::{Command, Scheduler};
 
 /// Name of the replicated log that holds jobs and runs.
 const GROUP: &str = "job";
 /// Default address. XXL-JOB and Apollo both use port 8080, so requests are routed by path.
 const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
-const PATHS: [&str; 2] = ["/xxl-job-admin/", "/job/v1/"];
+const PATHS: [&str; 11] = [
+    "/job/v1/",
+    "/xxl-job-admin/",
+    // XXL-JOB has no context path since 3.4.1.
+    "/api/registry",
+    "/api/callback",
+    "/login",
+    "/logout",
+    "/auth/",
+    "/jobinfo/",
+    "/jobcode/",
+    "/jobgroup/",
+    "/joblog/",
+];
 
 const ROUTES: &str = "GET  /job/v1/jobs           scheduled jobs, if this node runs the scheduler; /{name}; PUT creates or replaces one, DELETE removes it
 POST /job/v1/jobs/{name}/{action}     pause, resume, trigger, kill
 GET  /job/v1/jobs/{name}/why      ?time=MS: why the job did or did not run at that time
 GET  /job/v1/jobs/{name}/scripts    the last ten versions of the job's script
 GET  /job/v1/runs           ?job=&state=&after=&limit=&newest=true; /{id}, /{id}/log?from=1
+GET  /job/v1/runs/{id}/steps    the steps of a workflow's run; POST /{step}/{action}: approve, reject, retry, skip
 GET  /job/v1/executors
+GET  /job/v1/groups         executor groups; PUT and DELETE /{app}
+POST /job/v1/import         import the jobs of XXL-JOB; /job/v1/all/{action}: pause, resume
 ";
 
 /// The entry for the node's table of roles.
@@ -42,7 +59,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     title: "scheduler",
     off: ("no-job", "Disable the job scheduler"),
     logs: &[GROUP],
-    secrets: &["access_token"],
+    secrets: &["access_token", "smtp_password"],
     strict_defaults: &[("login", true), ("token_manages_jobs", false)],
     shared_logins: &["login"],
     ports: &[
@@ -59,14 +76,21 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
 
 /// Returns the body limit of the routes that do not use the default.
 fn body_rules(head: &Parts) -> Option<(usize, Syntax)> {
-    (head.uri.path() == "/xxl-job-admin/api/callback")
-        .then_some((api::CALLBACK_BYTES_MAX, Syntax::CheckedByRoute))
+    match head.uri.path() {
+        "/xxl-job-admin/api/callback" | "/api/callback" => {
+            Some((api::CALLBACK_BYTES_MAX, Syntax::CheckedByRoute))
+        }
+        "/job/v1/import" => Some((api::ADMIN_BODY_BYTES_MAX, Syntax::Json)),
+        // A form can triple the size of a script.
+        path if xxl_web::is_change(path) => Some((api::ADMIN_BODY_BYTES_MAX, Syntax::Detect)),
+        _ => None,
+    }
 }
 
 fn is_audited(method: &axum::http::Method, path: &str) -> bool {
     // Triggering a run is an application's call, and is not audited.
-    let is_object = path.starts_with("/job/v1/jobs/") || path.starts_with("/job/v1/runs/");
-    !method.is_safe() && is_object && !path.ends_with("/trigger")
+    let is_object = path.starts_with("/job/v1/") && path != "/job/v1/dump";
+    !method.is_safe() && is_object && !path.ends_with("/trigger") || xxl_web::is_change(path)
 }
 
 role_section! { job: Config {
@@ -81,9 +105,22 @@ role_section! { job: Config {
     /// let the users of `diwan user` manage jobs on the executor port; other callers need the
     /// access token
     login: bool = false,
-    /// PEM file of certificate authorities to trust for https:// executors and alarm webhooks,
-    /// instead of the system's
+    /// PEM file of certificate authorities to trust for https:// executors, alarm webhooks and
+    /// the mail server, instead of the system's
     ca_file: Option<PathBuf> = None,
+    /// time zone of the cron schedules and dates in XXL-JOB's web API, such as Asia/Shanghai; the
+    /// default is that of the host
+    zone: String = String::new(),
+    /// mail server for alarms, as HOST or HOST:PORT
+    smtp_server: String = String::new(),
+    /// encryption of the connection to the mail server: starttls, tls or none
+    smtp_tls: SmtpTls = SmtpTls::Starttls,
+    /// user name for the mail server
+    smtp_user: String = String::new(),
+    /// password for the mail server
+    smtp_password: String = String::new(),
+    /// sender of alarm emails; the default is smtp_user
+    smtp_from: String = String::new(),
 } }
 
 fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
@@ -103,6 +140,8 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
                 .to_owned(),
         ));
     }
+    table.time_zone()?;
+    table.mailer()?;
     Ok(Box::new(table))
 }
 
@@ -119,6 +158,30 @@ impl Role for Config {
 }
 
 impl Config {
+    fn time_zone(&self) -> Result<TimeZone, ConfigError> {
+        if self.zone.is_empty() {
+            // A job stores the name of its zone, so the binary's database must have that name.
+            let of_host = TimeZone::system()
+                .iana_name()
+                .and_then(|name| TimeZone::get(name).ok());
+            return Ok(of_host.unwrap_or(TimeZone::UTC));
+        }
+        TimeZone::get(&self.zone)
+            .map_err(|_| ConfigError(format!("job.zone: unknown time zone {:?}", self.zone)))
+    }
+
+    fn mailer(&self) -> Result<Mailer, ConfigError> {
+        let settings = MailSettings {
+            server: &self.smtp_server,
+            tls: self.smtp_tls,
+            user: &self.smtp_user,
+            password: &self.smtp_password,
+            from: &self.smtp_from,
+            ca_file: self.ca_file.as_deref(),
+        };
+        Mailer::new(&settings).map_err(|error| ConfigError(error.to_string()))
+    }
+
     async fn start(self, node: Node, options: Options<Scheduler>) -> Result<Jobs, RoleError> {
         let addr = self.listen;
         let trust = self.ca_file.as_deref();
@@ -131,10 +194,20 @@ impl Config {
             &self.access_token,
             trust,
             node.metrics.clone(),
+            self.mailer().map_err(RoleError::Config)?,
         );
         let jobs = jobs.map_err(RoleError::io("the scheduler's thread"))?;
-        let api = access::guard(jobs.clone().operator(), &self, &node.users);
-        let router = api::admin(jobs.clone()).merge(api);
+        let access = Access {
+            users: node.users.clone(),
+            login: Login::shared(&node.users, self.login),
+            token: self.access_token.as_str().into(),
+            token_manages_jobs: self.token_manages_jobs,
+        };
+        let zone = self.time_zone().map_err(RoleError::Config)?;
+        let web = xxl_web::routes(jobs.clone(), access.clone(), zone);
+        let router = api::admin(jobs.clone())
+            .merge(web)
+            .merge(access.guard(jobs.clone().operator()));
         let listens = node
             .ports
             .serve_under("job.listen", addr, &PATHS, router)

@@ -117,7 +117,7 @@ fn span(run: &Run) -> FinishedSpan {
     }
     let failed = !matches!(run.state, RunState::Succeeded | RunState::Skipped);
     let message = outcome.filter(|outcome| failed && !outcome.message.is_empty());
-    let start_ms = run.send_at_ms.max(run.due_ms);
+    let start_ms = run.started_ms();
     FinishedSpan {
         // The executor receives the same header.
         traceparent: traceparent(run.job as u64, run.id),

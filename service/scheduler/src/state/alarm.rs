@@ -8,16 +8,19 @@ use super::{Effect, Scheduler};
 /// Maximum number of undelivered alarms. Further alarms are dropped and counted.
 const WAITING_MAX: usize = 1_000;
 
-/// A notification for the webhook in a job's `alarm` setting.
+/// A notification for a job's webhook and email addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alarm {
     /// Alarm ID. It stays the same if a new leader resends the alarm.
     pub id: u64,
-    /// URL of the webhook, or `receivers` if the job has no webhook of its own.
+    /// URL of the webhook, `receivers` for only the receivers of alerts, or an empty string.
     pub url: String,
+    /// The recipients of the email.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub emails: Vec<String>,
     /// Job name.
     pub job: String,
-    /// Kind of alarm: `FAILED`, `UNKNOWN`, `MISSED` or `LATE`.
+    /// Kind of alarm: `FAILED`, `UNKNOWN`, `MISSED`, `LATE` or `APPROVAL`.
     pub what: String,
     /// The affected due time, or the first of several, in milliseconds since the Unix epoch.
     pub due_ms: u64,
@@ -30,7 +33,7 @@ pub struct Alarm {
 }
 
 impl Scheduler {
-    /// Raises an alarm if the job has a webhook.
+    /// Raises an alarm if the job has a webhook or an email address.
     pub(super) fn alarm(
         &mut self,
         job: i32,
@@ -38,13 +41,13 @@ impl Scheduler {
         message: &str,
         output: &mut Output<Self>,
     ) {
-        let Some((url, name)) = self
-            .jobs
-            .get(job)
-            .and_then(|job| Some((job.template.alarm.clone()?, job.name().to_owned())))
-        else {
+        let Some(job) = self.jobs.get(job) else {
             return;
         };
+        let spec = &job.template;
+        if spec.alarm.is_none() && spec.alarm_emails.is_empty() {
+            return;
+        }
         let head = &mut self.head;
         if head.alarms.len() >= WAITING_MAX {
             head.totals.alarms_lost += 1;
@@ -53,8 +56,9 @@ impl Scheduler {
         head.last_alarm += 1;
         let alarm = Alarm {
             id: head.last_alarm,
-            url,
-            job: name,
+            url: spec.alarm.clone().unwrap_or_default(),
+            emails: spec.alarm_emails.clone(),
+            job: job.name().to_owned(),
             what: what.to_owned(),
             due_ms,
             run,

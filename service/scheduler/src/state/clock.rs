@@ -39,6 +39,7 @@ impl Scheduler {
     pub(super) fn update_clock(&mut self, at: Context, reported_ms: Option<u64>) {
         if self.head.version < VERSION_3 && at.version >= VERSION_3 {
             self.adopt_firings();
+            self.adopt_cron_expressions();
         }
         let head = &mut self.head;
         let is_new_leader = head.epoch != at.epoch;
@@ -74,11 +75,17 @@ impl Scheduler {
         while budget > 0
             && let Some(correction) = self.head.corrections.front_mut()
         {
-            let (id, last) = (*correction.remaining.start(), *correction.remaining.end());
-            if id > last {
+            let (first, last) = (*correction.remaining.start(), *correction.remaining.end());
+            let next = self
+                .jobs
+                .pages()
+                .starting_at(first)
+                .next()
+                .map(|job| job.id);
+            let Some(id) = next.filter(|id| *id <= last) else {
                 self.head.corrections.pop_front();
                 continue;
-            }
+            };
             budget -= 1;
             correction.remaining = id + 1..=last;
             if !correction.corrected.remove(&id) {
@@ -104,6 +111,9 @@ impl Scheduler {
             Command::Put { name, .. }
             | Command::PutIf { name, .. }
             | Command::Trigger { name, .. }
+            | Command::TriggerAt { name, .. }
+            | Command::ResumeFrom { name, .. }
+            | Command::Stop(name)
             | Command::Remove(name)
             | Command::Pause(name)
             | Command::Resume(name)
@@ -114,14 +124,16 @@ impl Scheduler {
             | Command::Refused { run, .. }
             | Command::Skipped { run, .. }
             | Command::Result { run, .. }
-            | Command::Lost { run, .. } => {
-                let taken_back = || self.head.taken_back.get(run);
-                self.run(*run)
-                    .map(|run| &**run)
-                    .or_else(taken_back)
-                    .map(|run| run.job)
-            }
+            | Command::Begin(run)
+            | Command::ResumeRun(run)
+            | Command::Lost { run, .. } => self.any_run(*run).map(|run| run.job),
+            Command::ChangeStep(change) => self.any_run(change.run).map(|run| run.job),
             Command::Alarmed(_)
+            | Command::Create { .. }
+            | Command::Import(_)
+            | Command::PutGroup { .. }
+            | Command::RemoveGroup(_)
+            | Command::HideRuns { .. }
             | Command::Register { .. }
             | Command::Deregister { .. }
             | Command::Tick
@@ -176,6 +188,10 @@ impl Job {
 
     /// Whether the job's progress or plan depends on a time after `now_ms`.
     fn has_time_after(&self, now_ms: u64) -> bool {
+        if self.rare().start.at_ms > self.last_due_ms.max(now_ms) {
+            // The job waits for the start that an operator has chosen, and has not run since.
+            return false;
+        }
         let last_gap = self.rare().gaps.back();
         let delay = self.template.schedule.delay_ms.zip(self.planned.first());
         self.decided_until_ms.max(self.last_due_ms) > now_ms
@@ -217,6 +233,7 @@ impl Job {
         self.last_due_ms = last_due_ms.min(now_ms);
         self.change_rare(|rare| {
             rare.ran_early_until_ms = rare.ran_early_until_ms.max(last_due_ms);
+            (rare.start.at_ms, rare.start.catch_up_until_ms) = (0, 0);
             rare.ran_early.extend(periods);
             let excess = rare.ran_early.len().saturating_sub(PERIODS_MAX);
             rare.ran_early.drain(..excess);

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use diwan_admin::job::ExecutorGroup;
 use serde::{Deserialize, Serialize};
 
-use super::{Alarm, Outcome, Run, Spec};
+use super::{Alarm, Import, Outcome, Run, Spec, StepChange};
 use crate::schedule::PlanRequest;
 
 /// A command to the scheduler's state machine.
@@ -31,6 +32,59 @@ pub enum Command {
         /// The version that the job must have, or 0 if it must not exist.
         version: u32,
     },
+    /// Creates a stopped job. Its ID is appended to a name that is in use. Needs log version 3.
+    Create {
+        /// The preferred name.
+        name: String,
+        /// Definition of the job.
+        spec: Box<Spec>,
+    },
+    /// Creates or replaces all jobs and groups of an import, or none. Needs log version 3.
+    Import(Box<Import>),
+    /// Pauses a job, and excludes it from a resume of all jobs. Needs log version 3.
+    Stop(String),
+    /// Resumes a job's schedule from a time in the past or the future. Needs log version 3.
+    ResumeFrom {
+        /// Job name.
+        name: String,
+        /// The first instant at which the job can be due.
+        from_ms: u64,
+    },
+    /// Like [`Self::Trigger`], but the run goes to one of the given executors. Needs log version 3.
+    TriggerAt {
+        /// Job name.
+        name: String,
+        /// Handler parameters that override those of the job.
+        params: Option<String>,
+        /// Idempotency key.
+        request_id: Option<String>,
+        /// URLs of the executors.
+        addresses: Vec<String>,
+    },
+    /// Creates or replaces an executor group. Needs log version 3.
+    PutGroup {
+        /// The group. The ID 0 keeps the current ID or assigns a new one.
+        group: Box<ExecutorGroup>,
+        /// The application that the group had before. Its jobs move to the new one.
+        renames: Option<String>,
+    },
+    /// Deletes the group of an application. Needs log version 3.
+    RemoveGroup(String),
+    /// Removes finished runs from the lists of XXL-JOB's API. Needs log version 3.
+    HideRuns {
+        /// Limits the command to one job.
+        job: Option<i32>,
+        /// Limits the command to one application, unless `job` is set.
+        app: Option<String>,
+        /// Runs that started before this time are hidden.
+        before_ms: u64,
+    },
+    /// Starts the first steps of a workflow's run that is due. Needs log version 3.
+    Begin(u64),
+    /// Applies an operator's action to a step of a workflow's run. Needs log version 3.
+    ChangeStep(Box<StepChange>),
+    /// Retries the failed steps of a workflow's run, and continues it. Needs log version 3.
+    ResumeRun(u64),
     /// Deletes a job. Runs that are already due still execute.
     Remove(String),
     /// Pauses a job's schedule until it is resumed.
@@ -141,6 +195,20 @@ pub enum Command {
     },
 }
 
+impl Command {
+    /// Returns the run about whose executor the command reports.
+    pub(super) fn executed_run(&self) -> Option<u64> {
+        match self {
+            Self::Sent { run, .. }
+            | Self::Refused { run, .. }
+            | Self::Skipped { run, .. }
+            | Self::Result { run, .. }
+            | Self::Lost { run, .. } => Some(*run),
+            _ => None,
+        }
+    }
+}
+
 /// Result of a command: the ID of the affected run or job, the number of killed runs, or 0.
 pub type CommandResult = Result<u64, Rejection>;
 
@@ -151,7 +219,7 @@ pub enum Rejection {
     #[error("job {0:?} does not exist")]
     NoJob(String),
     /// The job's children would trigger the job itself.
-    #[error("children: job {0:?} would trigger itself in a cycle")]
+    #[error("job {0:?} would trigger itself in a cycle of children or steps")]
     Cycle(String),
     /// There are too many unfinished runs.
     #[error("too many unfinished runs: {0} runs of this job have no result yet")]
@@ -162,6 +230,12 @@ pub enum Rejection {
     /// The job does not have the expected version. Holds its name.
     #[error("job {0:?} was created, changed or deleted in the meantime")]
     Changed(String),
+    /// A step of a workflow names a job that cannot be a step. Holds the step and the job.
+    #[error("step {0:?}: job {1:?} does not exist, or is itself a workflow")]
+    InvalidStepJob(String, String),
+    /// The command contradicts the current state. Holds the explanation.
+    #[error("{0}")]
+    Conflict(String),
 }
 
 /// An action that the leader must perform.
@@ -182,7 +256,7 @@ pub struct Trigger {
     pub run: Arc<Run>,
     /// Definition of the job for this run.
     pub spec: Arc<Spec>,
-    /// Time of the job's last change. An executor replaces its cached script if this time differs.
+    /// Time of the script's last change. An executor replaces its cached script if this time differs.
     pub changed_ms: u64,
     /// Whether an earlier leader may already have sent the run.
     pub is_repeated: bool,

@@ -9,7 +9,7 @@ use super::requests::Request;
 use super::scheduler::{CLOCK_SINCE, Head, VERSION_3, send};
 use super::{
     AHEAD_MS, CommandResult, DueTimes, Effect, Job, LATE_MS, Misfire, OPEN_MAX, Reason, Rejection,
-    Route, Run, RunState, Scheduler,
+    Route, Run, RunState, Scheduler, StepOfRun,
 };
 use crate::schedule::PlanRequest;
 
@@ -28,6 +28,11 @@ pub(super) struct NewRun {
     pub(super) request_id: Option<String>,
     /// The firing that a retry belongs to.
     pub(super) firing: Option<u64>,
+    /// The executors that replace those of the application.
+    pub(super) addresses: Vec<String>,
+    pub(super) step: Option<Box<StepOfRun>>,
+    /// Whether the previous attempt of this shard has reached no executor.
+    pub(super) was_undelivered: bool,
 }
 
 impl NewRun {
@@ -40,6 +45,9 @@ impl NewRun {
             params: None,
             request_id: None,
             firing: None,
+            addresses: Vec::new(),
+            step: None,
+            was_undelivered: false,
         }
     }
 }
@@ -49,7 +57,7 @@ pub(super) fn request(job: &Job, now_ms: u64) -> PlanRequest {
         job: job.id,
         version: job.version,
         schedule: job.schedule(),
-        misfire: job.template.misfire,
+        misfire: job.misfire_at(job.planned_until_ms() + 1),
         after_ms: job.planned_until_ms(),
         now_ms,
     }
@@ -95,11 +103,12 @@ impl Scheduler {
         {
             let is_late = due_ms + LATE_MS < now_ms;
             if is_late
-                && job.template.misfire != Misfire::FireAll
+                && job.misfire_at(due_ms) != Misfire::FireAll
                 && job.template.schedule.delay_ms.is_none()
             {
                 // Request a new plan, which reports the missed due times.
                 job.plan_anew();
+                job.change_rare(|rare| rare.start.catch_up_until_ms = 0);
                 break;
             }
             job.planned.pop_first();
@@ -141,7 +150,7 @@ impl Scheduler {
         if is_new {
             return false;
         }
-        let (spec, changed_ms) = (job.spec(), job.changed_ms);
+        let (spec, changed_ms) = (job.spec(), job.script_ms());
         let taken_back = self.head.taken_back.values();
         let taken_back = taken_back.filter(|run| run.job == id && run.due_ms == due_ms);
         let taken_back: Vec<u64> = taken_back.map(|run| run.id).collect();
@@ -219,7 +228,7 @@ impl Scheduler {
         );
         let job = self.jobs.get(id)?;
         let (spec, app) = (job.spec(), &job.template.app);
-        let addresses: Vec<String> = self.addresses(app).map(str::to_owned).collect();
+        let addresses = self.candidates(app, &new.addresses);
         let count = u32::try_from(addresses.len()).unwrap_or(1).max(1);
         let shards: Vec<(u32, u32)> = match (new.shard, spec.route) {
             (Some(shard), _) => vec![shard],
@@ -239,8 +248,18 @@ impl Scheduler {
             };
             head.totals.decided += 1;
             let number = head.last_run;
+            let position = if self.has_version_3() {
+                // The retries of a shard whose executor is unreachable try the other executors.
+                shard.wrapping_add(if new.was_undelivered {
+                    new.attempt - 1
+                } else {
+                    0
+                }) % count
+            } else {
+                shard
+            };
             let job = self.jobs.get_mut(id)?;
-            let place = job.choose(&addresses, number, shard);
+            let place = job.choose(&addresses, number, position);
             job.open += 1;
             job.runs += 1;
             let run = Run {
@@ -248,7 +267,7 @@ impl Scheduler {
                 job: id,
                 name: job.name().to_owned(),
                 spec: Some(spec.clone()),
-                changed_ms: job.changed_ms,
+                changed_ms: job.script_ms(),
                 due_ms: new.due_ms,
                 params: new.params.clone(),
                 request_id: new.request_id.clone(),
@@ -264,6 +283,9 @@ impl Scheduler {
                 outcome: None,
                 epoch,
                 ended_ms: None,
+                addresses: new.addresses.clone(),
+                step: new.step.clone(),
+                progress: None,
             };
             let run = Arc::new(run);
             first = first.or(Some(run.id));
@@ -278,19 +300,17 @@ impl Scheduler {
     pub(super) fn trigger(
         &mut self,
         name: &str,
-        params: Option<String>,
-        request_id: Option<String>,
+        new: NewRun,
         at: LogTime,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        let now_ms = self.head.now_ms;
-        let job = self.named(name)?;
+        let (request_id, job) = (&new.request_id, self.named(name)?);
         let (id, open) = (job.id, job.open);
         if let Some(run) = request_id.as_ref().and_then(|it| self.requests.run(id, it)) {
             return Ok(run);
         }
         // Triggers from before version 3 are only in the history of runs.
-        let is_same = |run: &&Arc<Run>| run.request_id == request_id;
+        let is_same = |run: &&Arc<Run>| run.request_id == *request_id;
         if request_id.is_some()
             && let Some(run) = self.runs_of(id, 0).rev().find(is_same)
         {
@@ -299,11 +319,6 @@ impl Scheduler {
         if open >= OPEN_MAX || self.is_full() {
             return Err(Rejection::TooManyRuns(open));
         }
-        let new = NewRun {
-            params,
-            request_id,
-            ..NewRun::due(now_ms)
-        };
         let run = self.fire(id, &new, output);
         let run = run.ok_or_else(|| Rejection::NoJob(name.to_owned()))?;
         if let Some(request_id) = new.request_id.filter(|_| self.head.version >= VERSION_3) {

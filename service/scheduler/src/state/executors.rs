@@ -22,6 +22,16 @@ pub struct Executor {
     pub address: String,
 }
 
+/// An unfinished run on an executor that a further run of its job must not disturb.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Overlap {
+    /// The run is another shard. The block strategy would skip or kill one of the two.
+    OtherShard,
+    /// The run has an earlier script or handler. The Java executor kills it when a run with another
+    /// one arrives.
+    OtherCode,
+}
+
 /// Liveness of an executor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Presence {
@@ -32,25 +42,81 @@ pub(super) struct Presence {
 }
 
 impl Scheduler {
-    /// Returns all executors as of now. The iterator can be used after the state lock is released.
+    /// Returns all executors that receive runs, sorted. The iterator can be used after the state
+    /// lock is released.
     pub fn executors(&self) -> impl Iterator<Item = Executor> + use<> {
-        let frozen = self.executors.clone();
-        std::iter::once(frozen).flat_map(|executors| {
-            let present = executors.iter().filter(|(_, presence)| !presence.has_left);
-            Vec::from_iter(present.map(|(executor, _)| executor.clone()))
+        let frozen = (self.executors.clone(), self.head.groups.clone());
+        std::iter::once(frozen).flat_map(|(executors, groups)| {
+            let present = executors.iter().filter(|(executor, presence)| {
+                !presence.has_left && groups.addresses(&executor.app).is_empty()
+            });
+            let mut all = Vec::from_iter(present.map(|(executor, _)| executor.clone()));
+            for group in groups.iter() {
+                let executor = |address: &String| Executor {
+                    app: group.app.clone(),
+                    address: address.clone(),
+                };
+                all.extend(group.addresses.iter().map(executor));
+            }
+            all.sort();
+            all
         })
     }
 
-    /// Returns the addresses of an application's executors, in sorted order.
+    /// Returns the static addresses of an application, or else its registered ones in sorted order.
     pub fn addresses(&self, app: &str) -> impl Iterator<Item = &str> {
+        let listed = self.head.groups.addresses(app);
         let first = Executor {
             app: app.to_owned(),
             address: String::new(),
         };
         let executors = self.executors.range(first..);
-        let executors = executors.take_while(move |(executor, _)| executor.app == app);
+        let executors =
+            executors.take_while(move |(executor, _)| executor.app == app && listed.is_empty());
         let present = executors.filter(|(_, presence)| !presence.has_left);
-        present.map(|(executor, _)| &*executor.address)
+        let registered = present.map(|(executor, _)| &*executor.address);
+        listed.iter().map(String::as_str).chain(registered)
+    }
+
+    /// Returns the addresses that a trigger has chosen, or else those of the application.
+    pub fn candidates(&self, app: &str, chosen: &[String]) -> Vec<String> {
+        match chosen {
+            [] => self.addresses(app).map(str::to_owned).collect(),
+            chosen => chosen.to_vec(),
+        }
+    }
+
+    /// Returns the harm that sending `run` to an executor could do to the job's other runs there.
+    pub fn overlap(&self, run: &Run, address: &str) -> Option<Overlap> {
+        fn code(run: &Run) -> Option<(&str, u64)> {
+            let spec = run.spec.as_ref()?;
+            Some(
+                spec.script
+                    .as_ref()
+                    .map_or((&spec.handler, 0), |script| (&script.kind, run.changed_ms)),
+            )
+        }
+        let count = self
+            .jobs
+            .get(run.job)
+            .map(|job| job.open)
+            .filter(|open| *open > 1)?;
+        let open = self
+            .runs_of(run.job, 0)
+            .rev()
+            .filter(|other| other.state.is_open());
+        let others = open
+            .take(count as usize)
+            .filter(|other| other.executor.as_deref() == Some(address));
+        let overlaps = others.filter_map(|other| {
+            if other.id < run.id && other.send_at_ms <= run.send_at_ms && code(other) != code(run) {
+                Some(Overlap::OtherCode)
+            } else {
+                (other.shards == run.shards && other.shard != run.shard)
+                    .then_some(Overlap::OtherShard)
+            }
+        });
+        overlaps.max()
     }
 
     /// Returns the run of the same job that an executor is busy with, after it rejected `refused`.
@@ -132,7 +198,7 @@ impl Scheduler {
 
 /// Returns an FNV-1a hash with a final mixing step. It must be identical on all nodes and in all
 /// releases.
-fn hash(parts: &[&[u8]]) -> u64 {
+pub(super) fn hash(parts: &[&[u8]]) -> u64 {
     let bytes = parts.iter().flat_map(|part| part.iter());
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU64;
 use std::sync::{Arc, LazyLock};
 
+use diwan_admin::job::WorkflowStep;
 pub use diwan_admin::job::{Block, Misfire, OnUnknown, Route};
 use serde::{Deserialize, Serialize};
 
+use super::start::Start;
 use super::templates::Templates;
-use super::{DueTimes, Gap, OPEN_MAX};
+use super::{DueTimes, Gap, GraphVersion, OPEN_MAX};
 use crate::schedule::Schedule;
 
 /// A script that an executor runs instead of a built-in handler.
@@ -67,9 +69,36 @@ pub struct Spec {
     /// URL of a webhook that is notified of failed, lost, missed and late runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alarm: Option<String>,
+    /// Email addresses that are notified of the same runs as the webhook.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub alarm_emails: Vec<String>,
     /// Script to run instead of a handler.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub script: Option<Script>,
+    /// XXL-JOB's `jobDesc`, unless it equals the job's name.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub description: String,
+    /// The person who is responsible for the job.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub author: String,
+    /// The steps of a workflow. Other jobs have none.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    pub steps: Arc<[WorkflowStep]>,
+}
+
+impl Spec {
+    /// Returns whether the definition has a field that needs log version 3.
+    pub fn needs_version_3(&self) -> bool {
+        !(self.alarm_emails.is_empty()
+            && self.description.is_empty()
+            && self.author.is_empty()
+            && self.steps.is_empty())
+    }
+
+    /// Returns the approximate size of the definition in a log entry.
+    pub(super) fn bytes(&self) -> usize {
+        serde_json::to_vec(self).map_or(0, |json| json.len())
+    }
 }
 
 /// Number of a job's runs that an executor received, and the ID of the last one.
@@ -107,6 +136,17 @@ pub(super) struct Rare {
     /// of runs decides whether a due time outside those periods has run.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) ran_early_until_ms: u64,
+    /// Time of the script's last change if other fields have changed since, or zero.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) script_ms: u64,
+    /// Creation time of a job that comes from XXL-JOB or its API, or zero.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) created_ms: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) start: Start,
+    /// Recent versions of a workflow's steps, oldest first.
+    #[serde(skip_serializing_if = "VecDeque::is_empty")]
+    pub(super) graphs: VecDeque<GraphVersion>,
 }
 
 static NOTHING_RARE: Rare = Rare {
@@ -117,6 +157,10 @@ static NOTHING_RARE: Rare = Rare {
     missed: 0,
     ran_early: Vec::new(),
     ran_early_until_ms: 0,
+    script_ms: 0,
+    created_ms: 0,
+    start: Start::NONE,
+    graphs: VecDeque::new(),
 };
 
 const _: () = assert!(
@@ -130,7 +174,7 @@ fn no_template() -> Arc<Spec> {
     NONE.clone()
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
@@ -233,6 +277,42 @@ impl Job {
         &self.template.handler
     }
 
+    /// Returns the job's description, or its name if it has none.
+    pub fn description(&self) -> &str {
+        match &*self.template.description {
+            "" => self.name(),
+            description => description,
+        }
+    }
+
+    /// Returns the person who is responsible for the job.
+    pub fn author(&self) -> &str {
+        &self.template.author
+    }
+
+    /// Returns whether the job has steps.
+    pub fn is_workflow(&self) -> bool {
+        !self.template.steps.is_empty()
+    }
+
+    /// Returns the creation time of a job that comes from XXL-JOB or its API.
+    pub fn created_ms(&self) -> Option<u64> {
+        Some(self.rare().created_ms).filter(|ms| *ms > 0)
+    }
+
+    /// Returns the latest due time that has a run, or zero.
+    pub fn last_due_ms(&self) -> u64 {
+        self.last_due_ms
+    }
+
+    /// Returns XXL-JOB's `glueUpdatetime`. An executor kills a running script when it changes.
+    pub fn script_ms(&self) -> u64 {
+        match self.rare().script_ms {
+            0 => self.changed_ms,
+            script_ms => script_ms,
+        }
+    }
+
     /// Returns the job's schedule.
     pub fn schedule(&self) -> Schedule {
         let schedule = self.template.schedule.clone();
@@ -321,8 +401,8 @@ impl Job {
     /// Restarts the schedule at `now_ms`. Runs that were decided ahead must already be withdrawn.
     pub(super) fn count_from(&mut self, now_ms: u64) {
         self.plan_anew();
-        self.decided_until_ms = now_ms;
-        self.since_ms = now_ms;
+        self.since_ms = now_ms.max(self.rare().start.at_ms.saturating_sub(1));
+        self.decided_until_ms = self.since_ms;
     }
 
     /// Discards the planned due times. Decided runs are unaffected.

@@ -25,7 +25,16 @@ impl JobPages {
         self.0.values().flat_map(|page| page.iter())
     }
 
-    fn get(&self, id: i32) -> Option<&Job> {
+    /// Iterates over the jobs whose IDs are at least `first`, in ID order.
+    pub(super) fn starting_at(&self, first: i32) -> impl Iterator<Item = &Job> {
+        let pages = self.0.range(first >> PAGE_BITS..);
+        pages
+            .flat_map(|(_, page)| page.iter())
+            .filter(move |job| job.id >= first)
+    }
+
+    /// Returns the job with this ID.
+    pub fn get(&self, id: i32) -> Option<&Job> {
         let page = self.0.get(&(id >> PAGE_BITS))?;
         let place = page.binary_search_by_key(&id, |job| job.id).ok()?;
         page.get(place)

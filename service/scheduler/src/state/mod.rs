@@ -4,10 +4,14 @@ mod alarm;
 mod clock;
 mod command;
 mod decide;
+mod define;
 mod due_times;
 mod executors;
 mod firings;
+mod groups;
+mod hidden_runs;
 mod history;
+mod import;
 mod job;
 mod jobs;
 mod past_runs;
@@ -16,16 +20,25 @@ mod results;
 mod run;
 mod scheduler;
 mod snapshot;
+mod start;
 mod templates;
+mod workflow;
 
 pub use alarm::Alarm;
 pub use command::{Command, CommandResult, Effect, Rejection, Trigger};
 pub use due_times::DueTimes;
-pub use executors::Executor;
+pub use executors::{Executor, Overlap};
+pub use groups::Groups;
+pub use hidden_runs::HiddenRuns;
 pub use history::{Gap, Reason, Why};
+pub use import::{Import, ImportedJob};
 pub use job::{Block, Job, Misfire, OnUnknown, Route, Script, ScriptVersion, Spec, Usage};
 pub use jobs::JobPages;
 pub use past_runs::{LastResult, Past, PastRuns, STATES_KEPT};
 pub use requests::REQUESTS_KEPT;
 pub use run::{Outcome, Run, RunState};
 pub use scheduler::{AHEAD_MS, ENDED_KEPT, LATE_MS, OPEN_ALL_MAX, OPEN_MAX, Scheduler, Totals};
+pub use workflow::{
+    GraphError, GraphVersion, Progress, StepChange, StepOfRun, StepProgress, check_graph,
+    check_step_count,
+};

@@ -12,10 +12,15 @@ use super::{
 };
 
 /// Returns whether a run that ended in `state` is retried.
-fn is_repeated(spec: &Spec, state: RunState, attempt: u32) -> bool {
+fn is_repeated(spec: &Spec, state: RunState, run: &Run) -> bool {
+    let retries = run
+        .step
+        .as_ref()
+        .and_then(|step| step.retries)
+        .unwrap_or(spec.retries);
     match state {
-        RunState::Failed => attempt <= spec.retries,
-        RunState::Unknown => spec.on_unknown == OnUnknown::Retry && attempt <= spec.retries.max(1),
+        RunState::Failed => run.attempt <= retries,
+        RunState::Unknown => spec.on_unknown == OnUnknown::Retry && run.attempt <= retries.max(1),
         _ => false,
     }
 }
@@ -38,9 +43,11 @@ impl Scheduler {
         run.state = state;
         run.outcome = Some(outcome);
         run.ended_ms = Some(now_ms);
-        let spec = match state {
-            RunState::Unknown => run.spec.clone(),
-            _ => run.spec.take(),
+        let is_resumable = run.progress.is_some() && state != RunState::Succeeded;
+        let spec = if state == RunState::Unknown || is_resumable {
+            run.spec.clone()
+        } else {
+            run.spec.take()
         };
         let spec = spec.unwrap_or_default();
         let run = self.run(id).ok_or(Rejection::NoRun(id))?.clone();
@@ -56,14 +63,24 @@ impl Scheduler {
         if was == RunState::Unknown {
             totals.unknown -= 1;
         } else {
-            self.head.ended.push_back(id);
+            if is_resumable {
+                self.keep_resumable(run.job, id);
+            } else {
+                self.head.ended.push_back(id);
+            }
             if let Some(job) = self.jobs.get_mut(run.job) {
                 job.open -= 1;
             }
         }
         // A run that was marked as lost has already been considered for a retry.
-        let has_next = was != RunState::Unknown && is_repeated(&spec, state, run.attempt);
+        let has_next = was != RunState::Unknown && is_repeated(&spec, state, &run);
+        let mut retry = None;
         if has_next {
+            let retry_ms = run
+                .step
+                .as_ref()
+                .and_then(|step| step.retry_ms)
+                .unwrap_or(spec.retry_ms);
             // The due time is in the future if the clock has been set back since the first attempt.
             let due_ms = if run.due_ms > now_ms + AHEAD_MS {
                 now_ms
@@ -74,14 +91,17 @@ impl Scheduler {
                 due_ms,
                 // Do not send the retry before the due time. A result can arrive early from an
                 // executor that was never sent the run.
-                send_at_ms: (now_ms + spec.retry_ms).max(due_ms),
+                send_at_ms: now_ms.saturating_add(retry_ms).max(due_ms),
                 attempt: run.attempt + 1,
                 shard: Some((run.shard, run.shards)),
                 params: run.params.clone(),
                 request_id: None,
                 firing: run.firing,
+                addresses: run.addresses.clone(),
+                step: run.step.clone(),
+                was_undelivered: run.executor.is_none(),
             };
-            self.fire(run.job, &again, output);
+            retry = self.fire(run.job, &again, output);
         }
         match state {
             RunState::Succeeded => self.follow(&run, &spec.children, output),
@@ -92,6 +112,9 @@ impl Scheduler {
                 self.alarm(run.job, ("FAILED", run.due_ms, Some(id)), message, output);
             }
             _ => {}
+        }
+        if was != RunState::Unknown {
+            self.step_run_ended(&run, retry, output);
         }
         self.decide(run.job, output);
         self.forget(output);
@@ -168,7 +191,7 @@ impl Scheduler {
     pub(super) fn kill_run(&mut self, id: u64, output: &mut Output<Self>) -> CommandResult {
         let run = self.run(id).filter(|run| run.state.is_open());
         let run = run.ok_or(Rejection::NoRun(id))?;
-        let is_accepted = |run: &Run| run.state == RunState::Running;
+        let is_accepted = |run: &Run| run.state == RunState::Running && !run.has_steps();
         let runs = self.open_runs_of(run.job, |other| {
             other.id == id
                 || is_accepted(run) && is_accepted(other) && other.executor == run.executor
@@ -182,7 +205,11 @@ impl Scheduler {
                 code: 500,
                 message: "killed by an operator".into(),
             };
+            let steps = self.open_step_runs(*run);
             let _ = self.end(*run, RunState::Killed, outcome, output);
+            for step in steps {
+                let _ = self.kill_run(step.id, output);
+            }
         }
         Ok(runs.len() as u64)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 pub use diwan_admin::job::RunState;
 use serde::{Deserialize, Serialize};
 
-use super::Spec;
+use super::{Progress, Spec, StepOfRun};
 
 /// Result of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,6 +14,18 @@ pub struct Outcome {
     pub code: i32,
     /// Result message.
     pub message: String,
+}
+
+impl Outcome {
+    /// Maximum length of a message, in bytes.
+    pub const MESSAGE_BYTES_MAX: usize = 2_000;
+
+    /// Creates an outcome, and cuts a message that is too long.
+    pub fn new(code: i32, mut message: String) -> Self {
+        message.truncate(message.floor_char_boundary(Self::MESSAGE_BYTES_MAX));
+        message.shrink_to_fit();
+        Self { code, message }
+    }
 }
 
 /// An attempt to run a job for a due time.
@@ -28,7 +40,7 @@ pub struct Run {
     /// Definition of the job when the run was decided. Dropped once the run has a result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) spec: Option<Arc<Spec>>,
-    /// Time of the job's last change, in milliseconds since the Unix epoch.
+    /// The job's [`script_ms`](super::Job::script_ms) when the run was decided.
     #[serde(default)]
     pub(super) changed_ms: u64,
     /// Due time, in milliseconds since the Unix epoch. It is the same for all attempts and is sent
@@ -63,4 +75,29 @@ pub struct Run {
     /// End time, in milliseconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_ms: Option<u64>,
+    /// The executors that the trigger has chosen instead of those of the application.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<String>,
+    /// The step of a workflow for which this run was started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step: Option<Box<StepOfRun>>,
+    /// The steps of a workflow's run, once it has started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<Box<Progress>>,
+}
+
+impl Run {
+    /// Returns whether this is a run of a workflow, which no executor receives.
+    pub fn has_steps(&self) -> bool {
+        self.progress.is_some()
+            || self
+                .spec
+                .as_ref()
+                .is_some_and(|spec| !spec.steps.is_empty())
+    }
+
+    /// Returns the time at which the run was to be sent to an executor.
+    pub fn started_ms(&self) -> u64 {
+        self.send_at_ms.max(self.due_ms)
+    }
 }

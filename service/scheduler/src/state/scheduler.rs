@@ -10,15 +10,16 @@ use diwan_service_host::{Context, Output, Service, State, WallOffset, json};
 use serde::{Deserialize, Serialize};
 
 use super::clock::Correction;
-use super::decide::request;
+use super::decide::{NewRun, request};
 use super::executors::Presence;
 use super::firings::Firings;
+use super::job::is_default;
 use super::jobs::Jobs;
 use super::requests::Requests;
 use super::templates::Templates;
 use super::{
-    Alarm, Command, CommandResult, Effect, Executor, Job, JobPages, PastRuns, Reason, Rejection,
-    Run, RunState, Spec, Trigger, snapshot,
+    Alarm, Command, CommandResult, Effect, Executor, Groups, HiddenRuns, Job, JobPages, PastRuns,
+    Rejection, Run, RunState, Trigger, snapshot,
 };
 
 /// Log version from which the leader reports its wall clock and snapshots use the compact format.
@@ -92,6 +93,13 @@ pub(super) struct Head {
     pub(super) firings: Firings,
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
     pub(super) corrections: VecDeque<Correction>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) groups: Groups,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) hidden: HiddenRuns,
+    /// The failed runs of workflows that stay in memory, as pairs of job ID and run ID.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) resumable: BTreeSet<(i32, u64)>,
 }
 
 /// All jobs, runs and executors.
@@ -116,7 +124,7 @@ impl Scheduler {
         self.jobs.pages().clone()
     }
 
-    /// Returns whether all nodes can apply [`Command::PutIf`] and [`Command::KillRun`].
+    /// Returns whether all nodes can apply the commands that need log version 3.
     pub fn has_version_3(&self) -> bool {
         self.head.version >= VERSION_3
     }
@@ -134,6 +142,21 @@ impl Scheduler {
     /// Returns the job with this name.
     pub fn job(&self, name: &str) -> Option<&Job> {
         self.jobs.named(name)
+    }
+
+    /// Returns the job with this ID.
+    pub fn job_by_id(&self, id: i32) -> Option<&Job> {
+        self.jobs.get(id)
+    }
+
+    /// Returns the application whose executor has a run. It is empty if that is no longer known.
+    pub fn app_of<'a>(&'a self, run: &'a Run) -> &'a str {
+        let of_job = || self.jobs.get(run.job).map(Job::app);
+        run.spec
+            .as_ref()
+            .map(|spec| &*spec.app)
+            .or_else(of_job)
+            .unwrap_or_default()
     }
 
     /// Returns the leader's wall time as of the last log entry, in milliseconds since the Unix
@@ -185,15 +208,19 @@ impl Scheduler {
         self.runs.get(&id)
     }
 
+    /// Returns a run that is in memory or was withdrawn.
+    pub(super) fn any_run(&self, id: u64) -> Option<&Run> {
+        self.run(id)
+            .map(|run| &**run)
+            .or_else(|| self.head.taken_back.get(&id))
+    }
+
     /// Returns the current dispatch data of a run, or `None` if it was already sent, has ended or
     /// was withdrawn.
     pub fn to_send(&self, run: u64) -> Option<Trigger> {
         let run = self.runs.get(&run);
         let run = run.filter(|run| run.state == RunState::Decided)?;
-        match send(run, false)? {
-            Effect::Send(trigger) => Some(*trigger),
-            _ => None,
-        }
+        trigger_of(run, false)
     }
 
     /// Returns the cumulative counters.
@@ -203,7 +230,7 @@ impl Scheduler {
 
     /// Returns the number of unfinished runs.
     pub fn open(&self) -> usize {
-        self.runs.len() - self.head.ended.len()
+        self.runs.len() - self.head.ended.len() - self.head.resumable.len()
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -221,122 +248,21 @@ impl Scheduler {
             .get_mut(&id)
             .map(Arc::make_mut)
     }
-
-    /// Returns whether `children` would trigger the job `name`, directly or indirectly.
-    fn is_cycle(&self, name: &str, children: &[String]) -> bool {
-        let (mut open, mut seen) = (children.to_vec(), BTreeSet::new());
-        while let Some(child) = open.pop() {
-            if child == name {
-                return true;
-            }
-            if let Some(job) = self.job(&child).filter(|_| seen.insert(child.clone())) {
-                open.extend(job.template.children.iter().cloned());
-            }
-        }
-        false
-    }
-
-    fn put(
-        &mut self,
-        name: String,
-        spec: Spec,
-        paused: Option<bool>,
-        output: &mut Output<Self>,
-    ) -> CommandResult {
-        if self.is_cycle(&name, &spec.children) {
-            return Err(Rejection::Cycle(name));
-        }
-        let now_ms = self.head.now_ms;
-        let id = match self.jobs.named(&name) {
-            Some(job) => job.id,
-            None => {
-                self.head.last_job += 1;
-                let id = self.head.last_job;
-                self.jobs.insert(Job::new(id, &name, now_ms));
-                id
-            }
-        };
-        if let Some(is_paused) = paused {
-            self.pause(id, is_paused);
-        }
-        let Some(job) = self.jobs.get(id) else {
-            return Ok(0);
-        };
-        if job.version == 0 || *job.spec() != spec {
-            let is_same_schedule = job.schedule() == spec.schedule;
-            if is_same_schedule {
-                // Runs that were decided ahead keep their time and get the new definition.
-                let is_early = |run: &Run| run.state == RunState::Decided && run.due_ms > now_ms;
-                let early = self.open_runs_of(id, is_early);
-                let spec = Arc::new(spec.clone());
-                for run in early {
-                    if let Some(run) = self.run_mut(run) {
-                        run.spec = Some(spec.clone());
-                        run.changed_ms = now_ms;
-                    }
-                }
-            } else {
-                self.take_back(id);
-            }
-            if let Some(job) = self.jobs.get_mut(id) {
-                job.version += 1;
-                job.change_rare(|rare| rare.planning = None);
-                if !is_same_schedule {
-                    job.count_from(now_ms);
-                    job.change_rare(|rare| rare.ran_early.clear());
-                }
-                job.change_script(spec.script.as_ref(), now_ms);
-                job.changed_ms = now_ms;
-                job.set_spec(spec, &mut self.templates);
-            }
-        }
-        self.plan(id, output);
-        Ok(id.unsigned_abs().into())
-    }
-
-    fn pause(&mut self, id: i32, is_paused: bool) {
-        let job = self.jobs.get(id);
-        if job.is_none_or(|job| job.is_paused == is_paused) {
-            return;
-        }
-        let now_ms = self.head.now_ms;
-        self.take_back(id);
-        if let Some(job) = self.jobs.get_mut(id) {
-            job.is_paused = is_paused;
-            if is_paused {
-                job.begin_gap(now_ms, None, Reason::Paused)
-            } else {
-                job.end_pause(now_ms)
-            }
-            // Due times during a pause do not count as missed.
-            job.count_from(now_ms);
-        }
-    }
-
-    fn rest(&mut self, name: &str, is_paused: bool, output: &mut Output<Self>) -> CommandResult {
-        let id = self.named(name)?.id;
-        self.pause(id, is_paused);
-        self.plan(id, output);
-        Ok(0)
-    }
-
-    fn remove(&mut self, name: &str) -> CommandResult {
-        let id = self.named(name)?.id;
-        self.take_back(id);
-        self.jobs.remove(id);
-        self.requests.remove_job(id);
-        self.past.set(id, Default::default());
-        Ok(0)
-    }
 }
 
-pub(super) fn send(run: &Arc<Run>, is_repeated: bool) -> Option<Effect> {
-    Some(Effect::Send(Box::new(Trigger {
+fn trigger_of(run: &Arc<Run>, is_repeated: bool) -> Option<Trigger> {
+    Some(Trigger {
         spec: run.spec.clone()?,
         run: run.clone(),
         changed_ms: run.changed_ms,
         is_repeated,
-    })))
+    })
+}
+
+/// Returns the effect of an unfinished run. A workflow that has started continues without one.
+pub(super) fn send(run: &Arc<Run>, is_repeated: bool) -> Option<Effect> {
+    let trigger = trigger_of(run, is_repeated).filter(|_| run.progress.is_none())?;
+    Some(Effect::Send(Box::new(trigger)))
 }
 
 /// Upper bound on the runs that a cluster can create per millisecond, used to skip IDs after a
@@ -356,6 +282,21 @@ impl Service for Scheduler {
 
     fn version() -> u32 {
         VERSION_3
+    }
+
+    fn bytes(command: &Command) -> usize {
+        match command {
+            Command::Put { spec, .. }
+            | Command::PutIf { spec, .. }
+            | Command::Create { spec, .. } => spec.bytes(),
+            // These can be large, so each gets an entry of its own.
+            Command::Import(_) | Command::PutGroup { .. } | Command::TriggerAt { .. } => {
+                Self::BATCH_BYTES_MAX
+            }
+            Command::Trigger { params, .. } => params.as_ref().map_or(0, String::len),
+            Command::Result { outcome, .. } => outcome.message.len(),
+            _ => 0,
+        }
     }
 
     fn encode(commands: &[Command]) -> Bytes {
@@ -383,6 +324,12 @@ impl Service for Scheduler {
         self.correct_jobs(&command, output);
         let now_ms = self.head.now_ms;
         let answer = match command {
+            // An executor can report any ID, but none has received the run of a workflow.
+            _ if let Some(run) = command.executed_run()
+                && self.any_run(run).is_some_and(Run::has_steps) =>
+            {
+                Err(Rejection::NoRun(run))
+            }
             Command::Put { name, spec, paused } => self.put(name, *spec, paused, output),
             Command::PutIf {
                 name,
@@ -396,6 +343,23 @@ impl Service for Scheduler {
                     Err(Rejection::Changed(name))
                 }
             }
+            Command::Create { name, spec } => self.create(name, *spec, output),
+            Command::Import(import) => self.import(&import, output),
+            Command::Stop(name) => self.stop(&name, output),
+            Command::ResumeFrom { name, from_ms } => self.resume_from(&name, from_ms, output),
+            Command::PutGroup { group, renames } => self.put_group(*group, renames, output),
+            Command::RemoveGroup(app) => self.remove_group(&app),
+            Command::HideRuns {
+                job,
+                app,
+                before_ms,
+            } => {
+                self.head.hidden.hide(job, app, before_ms);
+                Ok(0)
+            }
+            Command::Begin(run) => self.begin(run, output),
+            Command::ChangeStep(change) => self.change_step(*change, output),
+            Command::ResumeRun(run) => self.resume_run(run, output),
             Command::Remove(name) => self.remove(&name),
             Command::Pause(name) => self.rest(&name, true, output),
             Command::Resume(name) => self.rest(&name, false, output),
@@ -403,7 +367,32 @@ impl Service for Scheduler {
                 name,
                 params,
                 request_id,
-            } => self.trigger(&name, params, request_id, at.now, output),
+            } => self.trigger(
+                &name,
+                NewRun {
+                    params,
+                    request_id,
+                    ..NewRun::due(now_ms)
+                },
+                at.now,
+                output,
+            ),
+            Command::TriggerAt {
+                name,
+                params,
+                request_id,
+                addresses,
+            } => self.trigger(
+                &name,
+                NewRun {
+                    params,
+                    request_id,
+                    addresses,
+                    ..NewRun::due(now_ms)
+                },
+                at.now,
+                output,
+            ),
             Command::Kill(name) => self.kill(&name, output),
             Command::KillRun(run) => self.kill_run(run, output),
             Command::Planned {
@@ -538,9 +527,8 @@ impl Service for Scheduler {
             .ok()
             .filter(|id| *id <= self.head.last_job)?;
         let is_earlier = |planning: Option<u64>| planning.is_some_and(|it| it < epoch);
-        let jobs = (start..=self.head.last_job)
-            .take(CHUNK)
-            .filter_map(|id| self.jobs.get(id));
+        let jobs = self.jobs.pages().starting_at(start);
+        let jobs = jobs.take_while(|job| job.id.abs_diff(start) < CHUNK as u32);
         let plans = jobs.filter(|job| is_earlier(job.rare().planning));
         let plans = plans.map(|job| Effect::Plan(request(job, self.head.now_ms)));
         if piece > 0 {

@@ -34,7 +34,7 @@ enum LineRef<'a> {
 enum Line {
     Executor(Executor, Presence),
     Job(Box<WholeJob>),
-    Template(Spec),
+    Template(Box<Spec>),
     Timer(usize, Job),
     Run(Box<Run>),
     Request(Request),
@@ -198,7 +198,7 @@ pub(super) fn read(input: &mut dyn Read) -> io::Result<Scheduler> {
                 Arc::make_mut(&mut state.executors).insert(executor, presence);
             }
             Line::Job(job) => state.jobs.load(job.job(&mut state.templates)),
-            Line::Template(spec) => templates.push(state.templates.share(spec)),
+            Line::Template(spec) => templates.push(state.templates.share(*spec)),
             Line::Timer(number, mut job) => {
                 let template = templates.get(number);
                 let missing = || {

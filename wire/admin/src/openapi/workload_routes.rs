@@ -116,6 +116,16 @@ pub(super) fn job(api: &mut Api) {
     )
     .list()
     .returns::<ScriptList>();
+    api.add(
+        "GET /job/v1/jobs/{name}/versions",
+        "List the last ten versions of a workflow's steps",
+    )
+    .list()
+    .returns::<WorkflowVersionList>();
+    api.add("POST /job/v1/all/{action}", "Pause or resume all jobs")
+        .choices(&["pause", "resume"])
+        .body::<AllJobs>()
+        .returns::<AllJobsChanged>();
     api.add("GET /job/v1/runs", "List runs")
         .query::<RunQuery>()
         .query::<Period>()
@@ -132,6 +142,23 @@ pub(super) fn job(api: &mut Api) {
     api.add("POST /job/v1/runs/{id}/kill", "Kill a run")
         .returns::<Killed>();
     api.add(
+        "GET /job/v1/runs/{id}/steps",
+        "Show the steps of a workflow's run",
+    )
+    .returns::<WorkflowRun>();
+    api.add(
+        "POST /job/v1/runs/{id}/steps/{step}/{action}",
+        "Approve, reject, retry or skip a step",
+    )
+    .choices(&["approve", "reject", "retry", "skip"])
+    .body::<StepRequest>()
+    .returns::<WorkflowRun>();
+    api.add(
+        "POST /job/v1/runs/{id}/resume",
+        "Resume a workflow's run from its failed steps",
+    )
+    .returns::<WorkflowRun>();
+    api.add(
         "GET /job/v1/schedule",
         "Compute the next due times of a schedule",
     )
@@ -147,6 +174,24 @@ pub(super) fn job(api: &mut Api) {
     api.add("GET /job/v1/executors", "List executors")
         .list()
         .returns::<ExecutorList>();
+    api.add(
+        "POST /job/v1/import",
+        "Import jobs and executor groups atomically",
+    )
+    .query::<JobImportQuery>()
+    .body::<JobImport>()
+    .returns::<JobImportResult>();
+    api.add("GET /job/v1/groups", "List executor groups")
+        .list()
+        .returns::<ExecutorGroupList>();
+    api.add(
+        "PUT /job/v1/groups/{app}",
+        "Create or replace an executor group",
+    )
+    .body::<ExecutorGroup>()
+    .returns::<ExecutorGroup>();
+    api.add("DELETE /job/v1/groups/{app}", "Delete an executor group")
+        .returns::<Empty>();
 }
 
 pub(super) fn mq(api: &mut Api) {

@@ -35,7 +35,7 @@ pub(super) enum UserCommand {
     Grant {
         /// User name
         name: String,
-        /// NAMESPACE/GROUP; `*` matches any name, as in `public/*`
+        /// NAMESPACE/GROUP; `*` matches any name, as in `public/*`; `@jobs/APP` is an application's jobs
         resource: String,
         /// Also allow changes
         #[arg(long)]

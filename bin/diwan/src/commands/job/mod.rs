@@ -1,19 +1,21 @@
 //! `diwan job`: manages scheduled jobs and their runs.
 
+mod groups;
 mod runs;
 mod spec;
+mod steps;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use diwan_admin::job::{
-    self, ExecutorList, Explanation, JobList, JobSchedule, JobSpec, JobTime, Killed, ScriptList,
-    WhyQuery,
+    self, AllJobs, AllJobsChanged, ExecutorList, Explanation, JobChanged, JobImportQuery, JobList,
+    JobSchedule, JobSpec, JobTime, Killed, ScriptList, WhyQuery,
 };
-use diwan_scheduler::{Cron, Schedule, xxl_dump};
+use diwan_scheduler::{Cron, Schedule};
 use diwan_terminal::time::{format_duration, format_time, parse_time};
-use diwan_terminal::{Cell as _, columns, plural};
+use diwan_terminal::{Cell as _, columns, plural, printable};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -47,6 +49,9 @@ enum Command {
         /// Print the last ten versions of the job's script instead, the newest first
         #[arg(long)]
         scripts: bool,
+        /// Print the last ten versions of a workflow's steps instead, the newest first
+        #[arg(long, conflicts_with = "scripts")]
+        versions: bool,
     },
     /// Create a job from options, or replace all fields of an existing job
     #[command(mut_arg("app", |app| app.required(true)))]
@@ -70,7 +75,7 @@ enum Command {
         #[arg(long, value_name = "FIELD,..", value_delimiter = ',')]
         unset: Vec<spec::Optional>,
     },
-    /// Create or replace the jobs in a JSON file
+    /// Create or replace the jobs and workflows in a JSON file
     Put {
         /// File with a job, an array of jobs, or the output of `job list --json`; `-` is standard
         /// input
@@ -79,12 +84,18 @@ enum Command {
     /// Delete a job; runs that have started continue
     #[command(aliases = ["rm", "remove"])]
     Delete(Name),
-    /// Import the jobs in a dump of an XXL-JOB database
+    /// Import the jobs of XXL-JOB, like `diwan migrate xxl-job --renumber`
     Import(Import),
     /// Stop scheduling a job
-    Pause(Name),
+    Pause(Selection),
     /// Schedule a paused job again; due times during the pause are not run
-    Resume(Name),
+    Resume {
+        #[command(flatten)]
+        jobs: Selection,
+        /// Run exactly the due times from this instant on; it may be up to 24 hours ago
+        #[arg(long, value_name = "TIME", value_parser = parse_time)]
+        from: Option<u64>,
+    },
     /// Run a job now
     #[command(alias = "run")]
     Trigger(runs::Trigger),
@@ -116,7 +127,13 @@ enum Command {
         #[arg(value_parser = parse_time)]
         time: u64,
     },
-    /// List the registered executors
+    /// Show and control the steps of a workflow's run
+    #[command(subcommand)]
+    Step(steps::Command),
+    /// Manage the static executors of applications
+    #[command(subcommand)]
+    Group(groups::Command),
+    /// List the executors
     #[command(subcommand)]
     Executor(List),
     /// Released spelling of `executor list`
@@ -132,7 +149,6 @@ impl Run for Job {
 
     fn run(self) -> Result<ExitCode> {
         let api = self.node.api("/job/v1");
-        let act = |name: &str, action: &str| api.post(&["jobs", name, action]);
         let store = |base: JobSpec, fields: spec::Fields, unset: &[spec::Optional]| -> Result {
             let name = fields.name.clone();
             let (response, text) = spec::put(api, &name, &json!(fields.apply(base, unset)?))?;
@@ -141,7 +157,10 @@ impl Run for Job {
         };
         match self.command {
             Command::List(filter) => api.get(&["jobs"]).query(&filter.query()).print(jobs),
-            Command::Get { name, scripts: true } => api.get(&["jobs", &name, "scripts"]).print(scripts),
+            Command::Get { name, versions: true, .. } => {
+                api.get(&["jobs", &name, "versions"]).print(|list: Value| format!("{list:#}\n"))
+            }
+            Command::Get { name, scripts: true, .. } => api.get(&["jobs", &name, "scripts"]).print(scripts),
             Command::Get { name, .. } => {
                 api.get(&["jobs", &name]).print(|job: Value| format!("{job:#}\n"))
             }
@@ -154,18 +173,20 @@ impl Run for Job {
             Command::Delete(Name { name }) => {
                 api.delete(&["jobs", &name]).confirm(format!("Deleted job {name}."))
             }
-            Command::Import(import) => import.run(api),
-            Command::Pause(Name { name }) => act(&name, "pause").confirm(format!("Paused job {name}.")),
-            Command::Resume(Name { name }) => act(&name, "resume").confirm(format!("Resumed job {name}.")),
+            Command::Import(import) => import.run(api.node),
+            Command::Pause(jobs) => jobs.apply(api, ("pause", "Paused"), None),
+            Command::Resume { jobs, from } => jobs.apply(api, ("resume", "Resumed"), from),
             Command::Trigger(trigger) => return trigger.run(api),
-            Command::Kill(Name { name }) => act(&name, "kill").print(|result: Killed| {
+            Command::Kill(Name { name }) => api.post(&["jobs", &name, "kill"]).print(|result: Killed| {
                 format!("Killed {} of job {name}.\n", plural(result.killed, "run"))
             }),
             Command::KillRun { run } => {
                 let request = api.post(&["runs", &run.to_string(), "kill"]);
                 request.print(|it: Killed| format!("Killed {}.\n", plural(it.killed, "run")))
             }
-Command::History(history) => history.run(api, true),
+            Command::Step(command) => command.run(api),
+            Command::Group(command) => command.run(api),
+            Command::History(history) => history.run(api, true),
             Command::Runs(history) => history.run(api, false),
             Command::Log { run, follow } => runs::log(api, &run.to_string(), follow),
             Command::Why { name, time } => {
@@ -226,29 +247,82 @@ impl Next {
 #[derive(Args)]
 struct Import {
     /// Output of mysqldump with the tables xxl_job_info and xxl_job_group
-    dump: PathBuf,
+    dump: String,
     /// Time zone in which xxl-job-admin ran, such as Asia/Shanghai; the default is UTC
     #[arg(long)]
     zone: Option<String>,
-    /// Print the jobs as JSON without storing them
+    /// Pause all jobs
+    #[arg(long)]
+    paused: bool,
+    /// Print the jobs as JSON without storing them; this needs no node
     #[arg(long)]
     dry_run: bool,
 }
 
 impl Import {
-    fn run(self, api: Api<'_>) -> Result {
-        let file = self.dump.display();
-        let dump = std::fs::read(&self.dump).map_err(|error| format!("{file}: {error}"))?;
-        let jobs = xxl_dump::jobs(&String::from_utf8_lossy(&dump), self.zone.as_deref());
-        let jobs = jobs.map_err(|error| format!("{file}: {error}"))?;
-        if self.zone.is_none() {
-            eprintln!("note: cron expressions are read as UTC; --zone selects another time zone");
-        }
+    fn run(self, node: &Node) -> Result {
+        let import = diwan_migrate::read_xxl_dump(&self.dump, self.zone.as_deref())?;
         if self.dry_run {
-            println!("{:#}", Value::Array(jobs));
+            import
+                .notes
+                .iter()
+                .for_each(|note| eprintln!("note: {}", printable(note)));
+            println!("{:#}", json!(import.jobs));
             return Ok(());
         }
-        spec::put_all(api, &jobs)
+        let query = JobImportQuery {
+            dry_run: false,
+            paused: self.paused,
+            renumber: true,
+        };
+        Ok(crate::block_on(diwan_migrate::import_jobs(
+            &import,
+            &query,
+            &node.admin,
+            node.json,
+        ))??)
+    }
+}
+
+/// Selects one job or all of them.
+#[derive(Args)]
+#[group(required = true, multiple = false)]
+struct Selection {
+    /// Job name
+    name: Option<String>,
+    /// Select all jobs; `resume` skips those that were stopped in XXL-JOB or through its API
+    #[arg(long)]
+    all: bool,
+}
+
+impl Selection {
+    /// Pauses or resumes the selected jobs.
+    fn apply(self, api: Api<'_>, (action, verb): (&str, &str), from: Option<u64>) -> Result {
+        let since = from
+            .map(|ms| format!(" from {}", format_time(ms)))
+            .unwrap_or_default();
+        let Some(name) = self.name else {
+            return api.post(&["all", action]).json(&AllJobs { from }).print(
+                |result: AllJobsChanged| {
+                    let skipped = match result.stopped {
+                        0 => String::new(),
+                        count => format!(" Skipped {}.", plural(count, "stopped job")),
+                    };
+                    format!(
+                        "{verb} {}{since}.{skipped}\n",
+                        plural(result.changed, "job")
+                    )
+                },
+            );
+        };
+        let request = api.post(&["jobs", &name, action]).json(&job::Trigger {
+            from,
+            ..Default::default()
+        });
+        request.print(|result: JobChanged| match (from, result.done) {
+            (Some(_), 0) => format!("Job {name} is already running, and is unchanged.\n"),
+            _ => format!("{verb} job {name}{since}.\n"),
+        })
     }
 }
 
@@ -280,8 +354,9 @@ fn schedule(schedule: &JobSchedule) -> Option<String> {
 
 fn jobs(list: JobList) -> String {
     columns!(for job in list.jobs;
-        "NAME" => job.name, "ID" => job.id, "APP" => job.spec.app, "HANDLER" => job.spec.handler,
+        "NAME" => job.name, "ID" => job.id, "APP" => job.spec.app, 
+        "HANDLER" => if job.spec.steps.is_empty() { job.spec.handler.clone() } else { plural(job.spec.steps.len(), "step") },
         "SCHEDULE" => schedule(&job.spec.schedule),
-        "NEXT" => if job.paused { Some("paused".into()) } else { job.next.first().copied().map(format_time) },
+        "NEXT" => if job.paused { Some(if job.stopped { "stopped" } else { "paused" }.into()) } else { job.next.first().copied().map(format_time) },
         "RUNS" => job.runs, "UNFINISHED" => job.open, "MISSED" => job.missed)
 }

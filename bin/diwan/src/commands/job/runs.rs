@@ -25,6 +25,9 @@ pub(super) struct Trigger {
     /// Idempotency key: repeating the command with the same ID does not start a second run
     #[arg(long, value_name = "ID")]
     request_id: Option<String>,
+    /// URL of an executor that receives this run; with several, the job's route chooses among them
+    #[arg(long = "address", value_name = "URL", value_delimiter = ',')]
+    addresses: Vec<String>,
     /// Wait this long for all shards and retries, and exit with 1 unless the job succeeds
     #[arg(long, value_name = "DURATION", default_value = "0", value_parser = parse_millis)]
     wait: u64,
@@ -36,12 +39,14 @@ impl Trigger {
             name,
             params,
             request_id,
+            addresses,
             wait,
         } = self;
         let trigger = job::Trigger {
             params,
             request_id,
-            wait_ms: 0,
+            addresses,
+            ..job::Trigger::default()
         };
         let request = api.post(&["jobs", &name, "trigger"]).json(&trigger);
         let id = |triggered| match triggered {
@@ -70,7 +75,12 @@ impl Trigger {
         match failed {
             None if !runs.is_empty() => Ok(ExitCode::SUCCESS),
             Some(run) if !run.state.is_open() => {
-                Err(format!("job {name} did not succeed; see `diwan job log {}`", run.id).into())
+                let command = if run.has_steps { "step list" } else { "log" };
+                Err(format!(
+                    "job {name} did not succeed; see `diwan job {command} {}`",
+                    run.id
+                )
+                .into())
             }
             _ => Err(format!("job {name} has not finished within --wait, and continues").into()),
         }

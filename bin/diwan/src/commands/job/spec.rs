@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{ArgGroup, Args, ValueEnum};
 use diwan_admin::job::{Job, JobSchedule, JobScript, JobSpec, JobTime};
 use diwan_terminal::time::{format_time, parse_millis, parse_time};
-use diwan_terminal::{progress, read_json, read_text};
+use diwan_terminal::{plural, progress, read_json, read_text};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -73,6 +73,15 @@ pub(super) struct Fields {
     /// alerts; `receivers` notifies only those
     #[arg(long, value_name = "URL")]
     alarm: Option<String>,
+    /// Email address that is notified of failed, lost and late runs; repeat the option for several
+    #[arg(long = "alarm-email", value_name = "ADDRESS", value_delimiter = ',')]
+    alarm_emails: Vec<String>,
+    /// Description of the job (XXL-JOB's `jobDesc`)
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+    /// Person who is responsible for the job
+    #[arg(long, value_name = "NAME")]
+    author: Option<String>,
     /// File with a script that the executor runs instead of a handler
     #[arg(long, value_name = "FILE", requires = "script_type")]
     script: Option<PathBuf>,
@@ -88,6 +97,7 @@ pub(super) enum Optional {
     Zone,
     Children,
     Alarm,
+    AlarmEmails,
     Script,
 }
 
@@ -106,6 +116,7 @@ impl Fields {
                 Optional::Zone => spec.schedule.zone = None,
                 Optional::Children => spec.children.clear(),
                 Optional::Alarm => spec.alarm = None,
+                Optional::AlarmEmails => spec.alarm_emails.clear(),
                 Optional::Script => spec.script = None,
             }
         }
@@ -156,6 +167,14 @@ impl Fields {
                 self.children
             },
             alarm: self.alarm.or(spec.alarm),
+            alarm_emails: if self.alarm_emails.is_empty() {
+                spec.alarm_emails
+            } else {
+                self.alarm_emails
+            },
+            description: self.description.unwrap_or(spec.description),
+            author: self.author.unwrap_or(spec.author),
+            steps: spec.steps,
             script: script
                 .map(|(kind, source)| JobScript { kind, source })
                 .or(spec.script),
@@ -192,6 +211,9 @@ fn changes(old: &JobSpec, new: &JobSpec) -> String {
     let show = |value: Option<&Value>| match value {
         None => "none".to_owned(),
         Some(Value::Object(script)) => format!("{} script", script["type"]),
+        Some(Value::Array(steps)) if steps.iter().any(Value::is_object) => {
+            plural(steps.len(), "step")
+        }
         Some(value) => value.to_string(),
     };
     let names = BTreeSet::from_iter(old.keys().chain(new.keys())).into_iter();

@@ -61,8 +61,12 @@ pub(super) async fn list(jobs: Jobs, call: Call) -> Result<Response, ApiError> {
             results.get(&job.id).copied().or_else(archived)
         };
         let served: HashSet<String> = jobs.look(Scheduler::executors).map(|one| one.app).collect();
-        let is_unserved =
-            |job: &Job| !job.planned.is_empty() && !job.is_paused && !served.contains(job.app());
+        let is_unserved = |job: &Job| {
+            !job.planned.is_empty()
+                && !job.is_paused
+                && !job.is_workflow()
+                && !served.contains(job.app())
+        };
         let has_failed =
             |job: &Job| matches!(result(job), Some((RunState::Failed | RunState::Unknown, _)));
         let matches = all.iter().filter(|job| {
@@ -70,6 +74,9 @@ pub(super) async fn list(jobs: Jobs, call: Call) -> Result<Response, ApiError> {
                 && (!wanted.unserved || is_unserved(job))
                 && wanted.app.as_ref().is_none_or(|app| app == job.app())
                 && wanted.paused.is_none_or(|paused| paused == job.is_paused)
+                && wanted
+                    .workflows
+                    .is_none_or(|workflows| workflows == job.is_workflow())
                 && query.matches(job.name())
         });
         let keyed = matches.map(|job| {

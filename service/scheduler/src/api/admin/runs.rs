@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::require_upgrade;
 use crate::api::executor::trace_id;
 use crate::api::{ChangeError, Jobs, SUBMIT_TIMEOUT};
-use crate::state::{Command, Rejection, Run};
+use crate::state::{Command, Rejection, Run, Scheduler};
 
 const RUNS_DEFAULT: usize = 100;
 const RUNS_MAX: usize = 1_000;
@@ -37,9 +37,11 @@ pub(in crate::api) fn describe_run(run: &Run) -> api::Run {
         code: run.outcome.as_ref().map(|outcome| outcome.code),
         message: run.outcome.as_ref().map(|outcome| outcome.message.clone()),
         ended: run.ended_ms,
-        started: run.send_at_ms.max(run.due_ms),
+        started: run.started_ms(),
         params: run.params.clone(),
         trace: trace_id(run.job as u64, run.id),
+        has_steps: run.has_steps(),
+        parent: run.step.as_ref().map(|step| step.run),
     }
 }
 
@@ -61,12 +63,23 @@ pub(super) async fn wait_for(jobs: &Jobs, id: u64, wait_ms: u64) -> Triggered {
     }
 }
 
+/// The application and the address of an executor, and the ID of a job that it runs.
+type Victim = (String, String, i32);
+
+/// Returns the executors that have a run, or the unfinished steps of a workflow's run.
+fn victims(all: &Scheduler, run: &Run) -> Vec<Victim> {
+    let steps = all.open_step_runs(run.id);
+    let runs = steps.iter().map(|step| &**step).chain([run]);
+    runs.filter_map(|run| Some((all.app_of(run).to_owned(), run.executor.clone()?, run.job)))
+        .collect()
+}
+
 pub(super) async fn kill(jobs: &Jobs, name: String) -> Result<Killed, ChangeError> {
     jobs.host.read(SUBMIT_TIMEOUT).await;
     let job = jobs.look(|all| all.job(&name).map(|job| job.id));
     let running: BTreeSet<_> = scan_runs(jobs, 0, false)
         .filter(|run| run.state.is_open() && Some(run.job) == job)
-        .filter_map(|run| Some((run.executor.clone()?, run.job)))
+        .flat_map(|run| jobs.look(|all| victims(all, &run)))
         .collect();
     // Record the kill in the log first. Otherwise the executors' results would count as failures
     // and be retried.
@@ -75,9 +88,14 @@ pub(super) async fn kill(jobs: &Jobs, name: String) -> Result<Killed, ChangeErro
 }
 
 pub(super) async fn kill_one(jobs: Jobs, call: Call) -> Reply<Killed> {
-    require_upgrade(&jobs).await?;
+    kill_run(&jobs, run_id(&call)?).await.map(Json)
+}
+
+pub(in crate::api) async fn kill_run(jobs: &Jobs, id: u64) -> Result<Killed, ApiError> {
+    require_upgrade(jobs).await?;
     jobs.host.read(SUBMIT_TIMEOUT).await;
-    let Run { id, job, .. } = find_run(&jobs, &call).await?;
+    let run = find_run(jobs, id).await?;
+    let steps = jobs.look(|all| victims(all, &run));
     let killed = match jobs.change(Command::KillRun(id)).await {
         Err(ChangeError::Refused(Rejection::NoRun(_))) => {
             let error = ApiError::new(
@@ -90,22 +108,20 @@ pub(super) async fn kill_one(jobs: Jobs, call: Call) -> Reply<Killed> {
     };
     // An executor may have accepted the run since it was read.
     jobs.host.read(SUBMIT_TIMEOUT).await;
-    let executor = find_run(&jobs, &call).await?.executor;
-    Ok(Json(
-        stop(
-            &jobs,
-            killed,
-            executor.map(|it| (it, job)).into_iter().collect(),
-        )
-        .await,
-    ))
+    let run = find_run(jobs, id).await?;
+    let running = if run.has_steps() {
+        steps
+    } else {
+        jobs.look(|all| victims(all, &run))
+    };
+    Ok(stop(jobs, killed, running.into_iter().collect()).await)
 }
 
-/// Asks each executor to stop the job with the given ID.
-async fn stop(jobs: &Jobs, killed: u64, running: BTreeSet<(String, i32)>) -> Killed {
+/// Asks each executor to stop its job.
+async fn stop(jobs: &Jobs, killed: u64, running: BTreeSet<Victim>) -> Killed {
     let mut executors = Vec::new();
-    for (address, job) in running {
-        let (code, message) = match jobs.caller.kill(&address, job).await {
+    for (app, address, job) in running {
+        let (code, message) = match jobs.caller.executor(&app, &address).kill(job).await {
             Ok(reply) => (Some(reply.code), reply.message),
             Err(error) => (None, error.to_string()),
         };
@@ -116,7 +132,7 @@ async fn stop(jobs: &Jobs, killed: u64, running: BTreeSet<(String, i32)>) -> Kil
 }
 
 /// Iterates over the runs after an ID. The state lock is held only while a chunk is copied.
-pub(super) fn scan_runs(
+pub(in crate::api) fn scan_runs(
     jobs: &Jobs,
     after: u64,
     newest_first: bool,
@@ -173,10 +189,13 @@ pub(super) async fn list(jobs: Jobs, call: Call) -> Reply<RunList> {
     }))
 }
 
-/// Finds the run of the request's path in the state or in the archive.
-async fn find_run(jobs: &Jobs, call: &Call) -> Result<Run, ApiError> {
-    let id = call.path("id").parse::<u64>();
-    let id = id.map_err(|error| ApiError::invalid(format!("invalid run ID: {error}")))?;
+pub(super) fn run_id(call: &Call) -> Result<u64, ApiError> {
+    let id = call.path("id").parse();
+    id.map_err(|error| ApiError::invalid(format!("invalid run ID: {error}")))
+}
+
+/// Finds a run in the state or in the archive.
+pub(in crate::api) async fn find_run(jobs: &Jobs, id: u64) -> Result<Run, ApiError> {
     if let Some(run) = jobs.look(|all| all.run(id).cloned()) {
         return Ok((*run).clone());
     }
@@ -190,12 +209,21 @@ async fn find_run(jobs: &Jobs, call: &Call) -> Result<Run, ApiError> {
 }
 
 pub(super) async fn read(jobs: Jobs, call: Call) -> Reply<api::Run> {
-    Ok(Json(describe_run(&find_run(&jobs, &call).await?)))
+    Ok(Json(describe_run(&find_run(&jobs, run_id(&call)?).await?)))
 }
 
 pub(super) async fn log(jobs: Jobs, call: Call) -> Reply<RunLog> {
     let from = call.query::<RunLogQuery>()?.from.unwrap_or(1);
-    let run = find_run(&jobs, &call).await?;
+    let run = find_run(&jobs, run_id(&call)?).await?;
+    read_log(&jobs, &run, from).await.map(Json)
+}
+
+/// Reads a run's log from its executor, starting at line `from`.
+pub(in crate::api) async fn read_log(
+    jobs: &Jobs,
+    run: &Run,
+    from: u64,
+) -> Result<RunLog, ApiError> {
     let missing = || {
         ApiError::not_found(format!(
             "run {} has no log because it is not assigned to an executor",
@@ -203,9 +231,14 @@ pub(super) async fn log(jobs: Jobs, call: Call) -> Reply<RunLog> {
         ))
     };
     let executor = run.executor.as_ref().ok_or_else(missing)?;
-    let log = jobs.caller.log(executor, run.id, run.due_ms, from).await;
+    let app = jobs.look(|all| all.app_of(run).to_owned());
+    let log = jobs
+        .caller
+        .executor(&app, executor)
+        .log(run.id, run.due_ms, from)
+        .await;
     let log = log.map_err(|error| ApiError::new(ErrorCode::UpstreamFailed, error))?;
-    Ok(Json(RunLog {
+    Ok(RunLog {
         from,
         to: log.content["toLineNum"].as_i64(),
         text: log.content["logContent"]
@@ -213,7 +246,7 @@ pub(super) async fn log(jobs: Jobs, call: Call) -> Reply<RunLog> {
             .unwrap_or_default()
             .to_owned(),
         state: run.state,
-    }))
+    })
 }
 
 #[cfg(test)]

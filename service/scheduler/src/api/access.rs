@@ -12,33 +12,30 @@ use diwan_auth::{
     json_rejection, reject_foreign_pages,
 };
 
-use super::Config;
-use crate::api::TOKEN;
+use super::TOKEN;
 
+/// The callers that may manage jobs on the executor port.
 #[derive(Clone)]
-struct Access {
-    login: Login,
+pub(crate) struct Access {
+    pub(crate) users: Authenticator,
+    pub(crate) login: Login,
     /// The executors' token, or an empty string.
-    token: Arc<str>,
-    token_manages_jobs: bool,
-}
-
-/// Protects the job management routes as the settings specify.
-pub(crate) fn guard(routes: Router, settings: &Config, users: &Authenticator) -> Router {
-    let access = Access {
-        login: Login::shared(users, settings.login),
-        token: settings.access_token.as_str().into(),
-        token_manages_jobs: settings.token_manages_jobs,
-    };
-    let routes = routes.layer(from_fn_with_state(access, check));
-    if settings.access_token.is_empty() {
-        return routes.layer(from_fn_with_state(LOCAL_ONLY, reject_foreign_pages));
-    }
-    routes
+    pub(crate) token: Arc<str>,
+    pub(crate) token_manages_jobs: bool,
 }
 
 impl Access {
-    fn has_token(&self, headers: &HeaderMap) -> bool {
+    /// Protects the routes below `/job/v1`.
+    pub(crate) fn guard(self, routes: Router) -> Router {
+        let is_open = self.token.is_empty();
+        let routes = routes.layer(from_fn_with_state(self, check));
+        if is_open {
+            return routes.layer(from_fn_with_state(LOCAL_ONLY, reject_foreign_pages));
+        }
+        routes
+    }
+
+    pub(super) fn has_token(&self, headers: &HeaderMap) -> bool {
         let own = headers.get(TOKEN).and_then(|value| value.to_str().ok());
         let mut sent = own.into_iter().chain(bearer_token(headers));
         !self.token.is_empty() && sent.any(|sent| constant_time_eq(sent, &*self.token))

@@ -1,38 +1,54 @@
 //! The admin API for jobs, runs and executors.
 
+mod all;
+mod check;
+mod groups;
+mod import;
 mod list;
 mod runs;
+mod workflows;
 
 use std::sync::Arc;
 
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
 use diwan_admin::job::{
-    self as api, DueTimes, DumpQuery, DumpedJobs, Executor, ExecutorList, Explanation, JobChanged,
-    JobSchedule, JobScript, JobSpec, JobTime, PutJobQuery, ScriptList, Trigger, WhyQuery,
+    self as api, DueTimes, Explanation, JobChanged, JobSchedule, JobScript, JobSpec, JobTime,
+    PutJobQuery, ScriptList, Trigger, WhyQuery,
 };
 use diwan_admin::server::{Call, Handlers, Reply};
 use diwan_admin::{ApiError, Empty, ErrorCode, Reason};
 use serde_json::Value;
 
-use super::http::Endpoint;
 use super::{ChangeError, Jobs, SUBMIT_TIMEOUT};
 use crate::schedule::{Schedule, ScheduleError, Timing};
 use crate::state::{Command, Job, Rejection, STATES_KEPT, Scheduler, ScriptVersion, Spec};
-use crate::xxl_dump;
-pub(super) use runs::describe_run;
+use check::{SPEC_BYTES_MAX, check_addresses, parse_spec};
+pub(super) use check::{check, check_group, next_times};
+pub(super) use groups::all_groups;
+pub(super) use runs::{describe_run, find_run, kill_run, read_log, scan_runs};
 use runs::{kill, wait_for};
 
 /// The number of upcoming due times in a job's description.
 const DUE_TIMES: usize = 5;
-const NAME_BYTES_MAX: usize = 255;
-const SPEC_BYTES_MAX: usize = 1 << 20;
 /// The body limit of the admin routes. It leaves space for a client that escapes every character.
 pub const ADMIN_BODY_BYTES_MAX: usize = 7 * SPEC_BYTES_MAX;
-const CHILDREN_MAX: usize = 100;
 /// The keys of a job's description that `PUT` ignores.
-const READ_ONLY: [&str; 10] = [
-    "name", "id", "version", "next", "open", "runs", "missed", "scripts", "last_run", "recent",
+const READ_ONLY: [&str; 14] = [
+    "name",
+    "id",
+    "version",
+    "next",
+    "open",
+    "runs",
+    "missed",
+    "scripts",
+    "last_run",
+    "recent",
+    "stopped",
+    "created",
+    "script_changed",
+    "phase",
 ];
 
 impl Jobs {
@@ -45,14 +61,28 @@ impl Jobs {
             .route("/job/v1/jobs/{name}", job)
             .route("/job/v1/jobs/{name}/why", api.get(why))
             .route("/job/v1/jobs/{name}/scripts", api.get(scripts))
+            .route("/job/v1/jobs/{name}/versions", api.get(workflows::versions))
             .route("/job/v1/jobs/{name}/{action}", api.post(act))
+            .route("/job/v1/all/{action}", api.post(all::act))
             .route("/job/v1/runs", api.get(runs::list))
             .route("/job/v1/runs/{id}", api.get(runs::read))
             .route("/job/v1/runs/{id}/log", api.get(runs::log))
             .route("/job/v1/runs/{id}/kill", api.post(runs::kill_one))
             .route("/job/v1/schedule", api.get(due_times))
-            .route("/job/v1/dump", api.post(dump))
-            .route("/job/v1/executors", api.get(executors))
+            .route("/job/v1/runs/{id}/steps", api.get(workflows::read))
+            .route(
+                "/job/v1/runs/{id}/steps/{step}/{action}",
+                api.post(workflows::act),
+            )
+            .route("/job/v1/runs/{id}/resume", api.post(workflows::resume))
+            .route("/job/v1/dump", api.post(import::dump))
+            .route("/job/v1/import", api.post(import::import))
+            .route("/job/v1/executors", api.get(groups::executors))
+            .route("/job/v1/groups", api.get(groups::list))
+            .route(
+                "/job/v1/groups/{app}",
+                api.put(groups::put).merge(api.delete(groups::remove)),
+            )
     }
 }
 
@@ -60,6 +90,7 @@ impl From<ChangeError> for ApiError {
     fn from(error: ChangeError) -> Self {
         let code = match &error {
             ChangeError::Refused(Rejection::NoJob(_) | Rejection::NoRun(_)) => ErrorCode::NotFound,
+            ChangeError::Refused(Rejection::InvalidStepJob(..)) => ErrorCode::InvalidRequest,
             ChangeError::Refused(_) => ErrorCode::Conflict,
             ChangeError::Invalid(_) | ChangeError::Schedule(_) => ErrorCode::InvalidRequest,
             ChangeError::Log(_) => ErrorCode::Unavailable,
@@ -89,7 +120,7 @@ impl From<ChangeError> for ApiError {
 }
 
 /// Fails unless all nodes can apply the commands of log version 3.
-async fn require_upgrade(jobs: &Jobs) -> Result<(), ApiError> {
+pub(super) async fn require_upgrade(jobs: &Jobs) -> Result<(), ApiError> {
     if !jobs.look(Scheduler::has_version_3) {
         // The state machine learns the log's version only when it applies a command.
         jobs.change(Command::Tick).await?;
@@ -121,6 +152,10 @@ fn describe_spec(spec: Spec) -> JobSpec {
         on_unknown: spec.on_unknown,
         children: spec.children,
         alarm: spec.alarm,
+        alarm_emails: spec.alarm_emails,
+        description: spec.description,
+        author: spec.author,
+        steps: spec.steps.to_vec(),
         script: spec.script.map(|script| JobScript {
             kind: script.kind,
             source: script.source,
@@ -178,6 +213,7 @@ fn describe(jobs: &Jobs, job: &Job, reads_archive: bool) -> api::Job {
         id: job.id,
         version: job.version,
         paused: job.is_paused,
+        stopped: job.is_stopped(),
         next,
         open: job.open,
         runs: job.runs,
@@ -217,53 +253,6 @@ async fn scripts(jobs: Jobs, call: Call) -> Reply<ScriptList> {
     }))
 }
 
-fn check(name: &str, spec: &Spec, now_ms: u64) -> Result<(), ApiError> {
-    let missing = |field: &str, hint: &str| {
-        Err(ApiError::invalid(format!("{field}: {hint}"))
-            .because(Reason::MissingField, &[("field", &field)]))
-    };
-    if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
-        return Err(ApiError::invalid_name(
-            "name",
-            "name: must have 1 to 255 bytes and no control characters",
-        ));
-    }
-    if spec.app.is_empty() {
-        return missing(
-            "app",
-            "required; name the application whose executors run this job",
-        );
-    }
-    if spec.handler.is_empty() && spec.script.is_none() {
-        return missing("handler", "required unless the job has a script");
-    }
-    if spec.children.len() > CHILDREN_MAX {
-        return Err(ApiError::invalid_field(
-            "children",
-            "a job can have at most 100 child jobs",
-        ));
-    }
-    if let Some(Err(why)) = spec.alarm.as_deref().map(Endpoint::new) {
-        return Err(ApiError::invalid_field("alarm", why));
-    }
-    if serde_json::to_vec(spec).map_or(0, |spec| spec.len()) > SPEC_BYTES_MAX {
-        return Err(ApiError::invalid("the job definition exceeds 1 MiB"));
-    }
-    next_times(&spec.schedule, now_ms, 1).map(drop)
-}
-
-/// Validates a schedule and returns up to `count` of its due times.
-fn next_times(schedule: &Schedule, now_ms: u64, count: usize) -> Result<Vec<u64>, ApiError> {
-    let timing = schedule.timing().map_err(ChangeError::from)?;
-    let times = std::iter::successors(timing.next(now_ms), |due_ms| timing.next(*due_ms));
-    let times = Vec::from_iter(times.take(count));
-    if times.is_empty() && !matches!(timing, Timing::OnDemand | Timing::Delay(_)) {
-        return Err(ApiError::invalid("schedule: has no due time in the future")
-            .because(Reason::NeverDue, &[]));
-    }
-    Ok(times)
-}
-
 async fn due_times(jobs: Jobs, call: Call) -> Reply<DueTimes> {
     let JobSchedule {
         cron,
@@ -291,23 +280,6 @@ async fn due_times(jobs: Jobs, call: Call) -> Reply<DueTimes> {
     }))
 }
 
-async fn dump(jobs: Jobs, call: Call) -> Reply<DumpedJobs> {
-    let DumpQuery { zone } = call.query()?;
-    let read = move || {
-        let all = xxl_dump::jobs(&String::from_utf8_lossy(&call.body), zone.as_deref());
-        let all = all.map_err(|error| ApiError::invalid_field("file", error))?;
-        let names = all.iter().filter_map(|job| job["name"].as_str());
-        let existing = names.filter(|name| jobs.look(|all| all.job(name).is_some()));
-        Ok(Json(DumpedJobs {
-            existing: existing.map(str::to_owned).collect(),
-            jobs: all,
-        }))
-    };
-    tokio::task::spawn_blocking(read)
-        .await
-        .map_err(ApiError::internal)?
-}
-
 /// Accepts a [`JobSpec`], or an [`api::Job`] as `GET` returns it.
 async fn put(jobs: Jobs, call: Call) -> Reply<api::Job> {
     let name = call.path("name");
@@ -327,8 +299,19 @@ async fn put(jobs: Jobs, call: Call) -> Reply<api::Job> {
         Some(Value::Bool(paused)) => Some(paused),
         Some(_) => return Err(ApiError::invalid("paused: must be true or false")),
     };
-    let spec: Spec = serde_json::from_value(job).map_err(ApiError::invalid)?;
-    check(name, &spec, jobs.host.state().wall_ms())?;
+    let spec = parse_spec(job)?;
+    // A job whose schedule has expired can still be edited.
+    let is_same_schedule = jobs.look(|all| {
+        all.job(name)
+            .is_some_and(|job| job.schedule() == spec.schedule)
+    });
+    check(name, &spec)?;
+    if !is_same_schedule {
+        next_times(&spec.schedule, jobs.host.state().wall_ms(), 1)?;
+    }
+    if spec.needs_version_3() {
+        require_upgrade(&jobs).await?;
+    }
     let (spec, PutJobQuery { expected_version }) = (Box::new(spec), call.query()?);
     let command = if let Some(version) = expected_version {
         require_upgrade(&jobs).await?;
@@ -362,53 +345,69 @@ async fn remove(jobs: Jobs, call: Call) -> Reply<Empty> {
 }
 
 async fn act(jobs: Jobs, call: Call) -> Result<Response, ApiError> {
-    let Trigger {
-        params,
-        request_id,
-        wait_ms,
-    } = call.json_or_default()?;
+    let request: Trigger = call.json_or_default()?;
     let name = call.path("name").to_owned();
     let changed = |done| Json(JobChanged { done }).into_response();
-    Ok(match call.path("action") {
-        "pause" => changed(jobs.change(Command::Pause(name)).await?),
-        "resume" => changed(jobs.change(Command::Resume(name)).await?),
-        "trigger" => {
-            let trigger = Command::Trigger {
-                name,
-                params,
-                request_id,
-            };
-            let id = jobs.change(trigger).await?;
+    Ok(match (call.path("action"), request.from) {
+        ("resume", Some(from_ms)) => {
+            all::check_start(&jobs, from_ms).await?;
+            changed(jobs.change(Command::ResumeFrom { name, from_ms }).await?)
+        }
+        (_, Some(_)) => return Err(ApiError::invalid_field("from", "applies only to resume")),
+        ("pause", _) => changed(jobs.change(Command::Pause(name)).await?),
+        ("resume", _) => changed(jobs.change(Command::Resume(name)).await?),
+        ("trigger", _) => {
+            let wait_ms = request.wait_ms;
+            let id = trigger(&jobs, name, request).await?;
             Json(wait_for(&jobs, id, wait_ms).await).into_response()
         }
-        "kill" => Json(kill(&jobs, name).await?).into_response(),
-        action => {
+        ("kill", _) => Json(kill(&jobs, name).await?).into_response(),
+        (action, _) => {
             let message = format!("unknown action {action:?}: use pause, resume, trigger or kill");
             return Err(ApiError::invalid(message));
         }
     })
 }
 
+/// Starts a run, and returns its ID.
+pub(super) async fn trigger(jobs: &Jobs, name: String, request: Trigger) -> Result<u64, ApiError> {
+    let Trigger {
+        params,
+        request_id,
+        addresses,
+        ..
+    } = request;
+    if addresses.is_empty() {
+        return Ok(jobs
+            .change(Command::Trigger {
+                name,
+                params,
+                request_id,
+            })
+            .await?);
+    }
+    check_addresses("addresses", &addresses)?;
+    if find_job(jobs, &name).is_ok_and(|job| job.is_workflow()) {
+        return Err(ApiError::invalid_field(
+            "addresses",
+            "a workflow has no executors of its own",
+        ));
+    }
+    require_upgrade(jobs).await?;
+    Ok(jobs
+        .change(Command::TriggerAt {
+            name,
+            params,
+            request_id,
+            addresses,
+        })
+        .await?)
+}
+
 async fn why(jobs: Jobs, call: Call) -> Reply<Explanation> {
     let WhyQuery { time } = call.query()?;
     jobs.host.read(SUBMIT_TIMEOUT).await;
     Ok(Json(super::why::why(&jobs, call.path("name"), time).await?))
-}
-
-async fn executors(jobs: Jobs, call: Call) -> Reply<ExecutorList> {
-    let query = call.list()?;
-    let all = jobs.look(Scheduler::executors);
-    let matches = all.filter(|one| query.matches(&one.app) || query.matches(&one.address));
-    let matches = matches.map(|one| Executor {
-        app: one.app,
-        address: one.address,
-    });
-    let page = query.page(matches.collect());
-    Ok(Json(ExecutorList {
-        executors: page.items,
-        more: page.more,
-        total: page.total,
-    }))
 }
 
 #[cfg(test)]
@@ -419,6 +418,7 @@ mod tests {
     fn the_stored_and_the_documented_definition_have_the_same_json() {
         let spec: Spec = serde_json::from_str(
             r#"{"app": "a", "handler": "h", "alarm": "http://a", "children": ["b"],
+                "alarm_emails": ["a@b"], "description": "d", "author": "e", "steps": [{"name": "s"}],
                 "script": {"type": "GLUE_SHELL", "source": "true"},
                 "schedule": {"cron": "c", "zone": "z", "every_ms": 1, "delay_ms": 2, "at": 3}}"#,
         )

@@ -1,4 +1,4 @@
-// The positions of the states and transitions in a saga's diagram.
+// The positions of the states and transitions in a diagram.
 
 import { Graph, layout } from "@dagrejs/dagre";
 import type { DrawnState, SagaDrawing } from "../../lib/api";

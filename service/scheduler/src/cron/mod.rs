@@ -10,11 +10,15 @@
 //!
 //! Source: quartz-scheduler/quartz:quartz/src/main/java/org/quartz/CronExpression.java
 
-use std::ops::RangeInclusive;
+mod parse;
+
+use std::collections::BTreeSet;
 
 use jiff::civil::{Date, DateTime, Weekday};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp, ToSpan as _};
+
+pub(crate) use parse::shorten_names;
 
 /// Last year in which an expression can fire.
 const YEAR_MAX: i16 = 2299;
@@ -72,118 +76,8 @@ pub struct Cron {
     days: Days,
     months: Set,
     /// Matching years, or `None` for all years.
-    years: Option<Vec<RangeInclusive<i16>>>,
+    years: Option<BTreeSet<i16>>,
     follows_clock: bool,
-}
-
-struct Field {
-    name: &'static str,
-    min: u32,
-    max: u32,
-    names: &'static [&'static str],
-}
-
-const SECOND: Field = field("second", 0, 59, &[]);
-const MINUTE: Field = field("minute", 0, 59, &[]);
-const HOUR: Field = field("hour", 0, 23, &[]);
-const DAY: Field = field("day", 1, 31, &[]);
-const MONTH: Field = field(
-    "month",
-    1,
-    12,
-    &[
-        "JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC",
-    ],
-);
-const WEEKDAY: Field = field(
-    "weekday",
-    1,
-    7,
-    &["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"],
-);
-
-const fn field(name: &'static str, min: u32, max: u32, names: &'static [&'static str]) -> Field {
-    Field {
-        name,
-        min,
-        max,
-        names,
-    }
-}
-
-impl Field {
-    fn error(&self, text: &str, why: &'static str) -> CronError {
-        CronError::Field {
-            field: self.name,
-            text: text.to_owned(),
-            why,
-        }
-    }
-
-    /// Parses a number or a name. Also returns whether it was a name.
-    fn value(&self, text: &str) -> Result<(u32, bool), CronError> {
-        if let Some(name) = text.get(..3)
-            && let Some(place) = self.names.iter().position(|known| *known == name)
-            && text.bytes().all(|byte| byte.is_ascii_alphabetic())
-        {
-            return Ok((place as u32 + 1, true));
-        }
-        let value =
-            number(text).ok_or_else(|| self.error(text, "is not a valid number or name"))?;
-        if (self.min..=self.max).contains(&value) {
-            Ok((value, false))
-        } else {
-            Err(self.error(text, "is out of range"))
-        }
-    }
-
-    /// Parses one list item, such as `5`, `1-7` or `*`, with an optional step.
-    fn part(&self, text: &str) -> Result<Set, CronError> {
-        let (range, step) = match text.split_once('/') {
-            None => (text, None),
-            Some((range, step)) => {
-                let step_max = if range.contains('-') { 99 } else { self.max };
-                let step = number(step).filter(|step| (1..=step_max).contains(step));
-                let step = step.ok_or_else(|| self.error(text, "has an invalid step"))?;
-                (range, Some(step))
-            }
-        };
-        let (from, mut to, has_names) = match range.split_once('-') {
-            _ if range == "*" || range.is_empty() && step.is_some() => (self.min, self.max, false),
-            None => {
-                let (from, is_name) = self.value(range)?;
-                (from, if step.is_some() { self.max } else { from }, is_name)
-            }
-            Some((from, to)) => {
-                let ((from, name), (to, also)) = (self.value(from)?, self.value(to)?);
-                if name != also {
-                    return Err(self.error(text, "mixes a name and a number"));
-                }
-                (from, to, name)
-            }
-        };
-        if has_names && step.is_some() {
-            return Err(self.error(text, "cannot combine names with a step"));
-        }
-        let count = self.max - self.min + 1;
-        if to < from {
-            to += count;
-        }
-        let values = (from..=to).step_by(step.unwrap_or(1) as usize);
-        Ok(values.fold(0, |set, value| {
-            set | 1 << ((value - self.min) % count + self.min)
-        }))
-    }
-
-    fn list(&self, text: &str) -> Result<Set, CronError> {
-        text.split(',')
-            .try_fold(0, |set, part| Ok(set | self.part(part)?))
-    }
-}
-
-fn number(text: &str) -> Option<u32> {
-    let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|_| is_number)
 }
 
 fn has(set: Set, value: i8) -> bool {
@@ -194,127 +88,6 @@ fn has(set: Set, value: i8) -> bool {
 fn at_least(set: Set, from: i8) -> Option<i8> {
     let rest = set.checked_shr(from.unsigned_abs().into()).unwrap_or(0);
     (rest != 0).then(|| from + rest.trailing_zeros() as i8)
-}
-
-impl std::str::FromStr for Cron {
-    type Err = CronError;
-
-    fn from_str(text: &str) -> Result<Self, CronError> {
-        let text = text.to_ascii_uppercase();
-        let fields: Vec<&str> = text.split_ascii_whitespace().collect();
-        let (&[second, minute, hour, day, month, weekday], rest) = fields
-            .split_first_chunk::<6>()
-            .filter(|(_, rest)| rest.len() <= 1)
-            .ok_or(CronError::Fields(fields.len()))?;
-        // Quartz ignores the character after `?`.
-        let weekday = match weekday {
-            "??" | "?*" => "?",
-            weekday => weekday,
-        };
-        let days = match (day, weekday) {
-            ("?", "?") | (_, "?") if day != "?" => Days::OfMonth(days_of_month(day)?),
-            ("?", _) if weekday != "?" => days_of_week(weekday)?,
-            _ => {
-                let why = "exactly one of day and weekday must be `?`";
-                return Err(WEEKDAY.error(weekday, why));
-            }
-        };
-        let times = [second, minute, hour];
-        Ok(Self {
-            seconds: SECOND.list(second)?,
-            minutes: MINUTE.list(minute)?,
-            hours: HOUR.list(hour)?,
-            days,
-            months: MONTH.list(month)?,
-            years: match rest.first() {
-                None | Some(&"*") => None,
-                Some(years) => Some(years.split(',').map(year).collect::<Result<_, _>>()?)
-                    .map(|years: Vec<Vec<_>>| years.concat()),
-            },
-            follows_clock: times.iter().any(|field| field.contains(['*', '/', '-'])),
-        })
-    }
-}
-
-fn days_of_month(text: &str) -> Result<Vec<Day>, CronError> {
-    let mut days = Vec::new();
-    for part in text.split(',') {
-        let before_last = |text: &str| match text.strip_prefix('L')? {
-            "" => Some(0),
-            days => number(days.strip_prefix('-')?)
-                .filter(|days| *days <= 30)
-                .map(|days| days as u8),
-        };
-        let nearest = part.strip_suffix('W');
-        if let Some(days_before) = before_last(part) {
-            days.push(Day::BeforeLast(days_before));
-        } else if let Some(days_before) = nearest.and_then(before_last) {
-            days.push(Day::NearestWeekdayBeforeLast(days_before));
-        } else if let Some(day) = nearest.and_then(number).filter(|day| *day <= 31) {
-            days.push(Day::NearestWeekday(day as u8));
-        } else {
-            let set = DAY.part(part)?;
-            days.extend(
-                (1..=31)
-                    .filter(|day| has(set, *day))
-                    .map(|day| Day::Is(day as u8)),
-            );
-        }
-    }
-    Ok(days)
-}
-
-fn days_of_week(text: &str) -> Result<Days, CronError> {
-    if text == "L" {
-        return Ok(Days::OfWeek(1 << 7));
-    }
-    if let Some((day, nth)) = text.split_once('#') {
-        let nth = number(nth).filter(|nth| (1..=5).contains(nth));
-        let nth =
-            nth.ok_or_else(|| WEEKDAY.error(text, "`#` must be followed by a number from 1 to 5"))?;
-        return Ok(Days::NthOfWeek(WEEKDAY.value(day)?.0 as u8, nth as u8));
-    }
-    match text.strip_suffix('L') {
-        Some(day) if !day.is_empty() => Ok(Days::LastOfWeek(WEEKDAY.value(day)?.0 as u8)),
-        _ => Ok(Days::OfWeek(WEEKDAY.list(text)?)),
-    }
-}
-
-/// Parses one list item of the year field.
-fn year(text: &str) -> Result<Vec<RangeInclusive<i16>>, CronError> {
-    let error = |why| CronError::Field {
-        field: "year",
-        text: text.to_owned(),
-        why,
-    };
-    let value = |text: &str| {
-        let year = number(text).and_then(|year| i16::try_from(year).ok());
-        let year = year.filter(|year| (1970..=YEAR_MAX).contains(year));
-        year.ok_or_else(|| error("is not a year from 1970 to 2299"))
-    };
-    let (range, step) = match text.split_once('/') {
-        None => (text, None),
-        Some((range, step)) => {
-            let step = number(step).filter(|step| (1..=100).contains(step));
-            let step = step.ok_or_else(|| error("has an invalid step"))?;
-            (range, Some(step as usize))
-        }
-    };
-    let (from, to) = match range.split_once('-') {
-        _ if range == "*" => (1970, YEAR_MAX),
-        None => {
-            let from = value(range)?;
-            (from, if step.is_some() { YEAR_MAX } else { from })
-        }
-        Some((from, to)) => (value(from)?, value(to)?),
-    };
-    if to < from {
-        return Err(error("is a range that ends before it starts"));
-    }
-    Ok(match step {
-        None => vec![from..=to],
-        Some(step) => (from..=to).step_by(step).map(|year| year..=year).collect(),
-    })
 }
 
 impl Day {
@@ -432,8 +205,7 @@ impl Cron {
 
     fn has_month(&self, date: Date) -> bool {
         let years = self.years.as_ref();
-        has(self.months, date.month())
-            && years.is_none_or(|years| years.iter().any(|years| years.contains(&date.year())))
+        has(self.months, date.month()) && years.is_none_or(|years| years.contains(&date.year()))
     }
 
     fn has_day(&self, date: Date) -> bool {

@@ -1,13 +1,19 @@
-<!-- @component The diagram of a state machine. With `saga`, each state shows its status. -->
+<!-- @component The diagram of a saga's states or of a workflow's steps. -->
 <script lang="ts">
-  import type { SagaDetails, SagaDrawing } from "../../lib/api";
+  import type { DrawnState, SagaDrawing } from "../../lib/api";
+  import type { Tone } from "../types";
   import { isTask, layOut } from "./layout";
-  import { m } from "./messages";
-  import { stateStatus, withVariables } from "./status";
 
   const ZOOM_MIN = 0.8;
 
-  const { drawing, saga }: { drawing: SagaDrawing; saga?: SagaDetails } = $props();
+  interface Props {
+    drawing: SagaDrawing;
+    title: string;
+    /** Returns the colour and the label of a state's status. */
+    statusOf?: (state: DrawnState) => readonly [Tone, string] | undefined;
+    noteOf?: (state: DrawnState) => string;
+  }
+  const { drawing, title, statusOf, noteOf = (state) => state.note }: Props = $props();
 
   const id = $props.id();
   const { width, height, boxes, arrows } = $derived(layOut(drawing));
@@ -17,7 +23,7 @@
 </script>
 
 <!-- svelte-ignore a11y_no_noninteractive_tabindex (Keyboard users must be able to scroll a wide diagram.) -->
-<div class="scroller" role="group" aria-label={m.diagram} tabindex="0" bind:offsetWidth={available}>
+<div class="scroller" role="group" aria-label={title} tabindex="0" bind:offsetWidth={available}>
   <div class="canvas" style:zoom style:width="{width}px" style:height="{height}px">
     <svg {width} {height} aria-hidden="true">
       <marker {id} viewBox="0 0 8 8" refX="7" refY="4" markerWidth="6" markerHeight="6" orient="auto">
@@ -30,8 +36,8 @@
     </svg>
     <ol>
       {#each boxes as { state, ...box }, index (index)}
-        {@const [tone, label] = (saga && stateStatus(saga, state)) ?? []}
-        {@const note = withVariables(state.note, saga)}
+        {@const [tone, label] = statusOf?.(state) ?? []}
+        {@const note = noteOf(state)}
         <li
           class:task={isTask(state)}
           data-tone={tone}

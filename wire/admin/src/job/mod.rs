@@ -2,7 +2,13 @@
 //!
 //! The scheduler also stores the enums of this module in its log, so their names cannot change.
 
+mod import;
+mod workflow;
+
 use serde::{Deserialize, Serialize};
+
+pub use self::import::*;
+pub use self::workflow::*;
 
 /// Misfire strategy: the action taken for due times that were missed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -161,8 +167,20 @@ pub struct JobSpec {
     /// alerts. The value `receivers` notifies only those.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alarm: Option<String>,
+    /// The email addresses that are notified of failed, lost and late runs.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub alarm_emails: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub script: Option<JobScript>,
+    /// XXL-JOB's `jobDesc`. If it is empty, XXL-JOB's API reports the name instead.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub description: String,
+    /// The person who is responsible for the job.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub author: String,
+    /// A job with steps is a workflow. It has no application and no handler.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<WorkflowStep>,
 }
 
 /// A job with its status. `PUT` also accepts this type: it applies `paused` and ignores the other
@@ -177,6 +195,9 @@ pub struct Job {
     pub id: i32,
     pub version: u32,
     pub paused: bool,
+    /// Whether the job was stopped in XXL-JOB or through its API. Resuming all jobs skips it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stopped: bool,
     /// The next due times.
     pub next: Vec<u64>,
     /// The number of runs without a result.
@@ -225,7 +246,7 @@ pub struct ScriptList {
     pub total: Option<usize>,
 }
 
-/// The parameters of `trigger`.
+/// The parameters of `trigger`, and of `resume`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
@@ -236,6 +257,31 @@ pub struct Trigger {
     pub request_id: Option<String>,
     /// Maximum time to wait for the run's result, in milliseconds.
     pub wait_ms: u64,
+    /// The executors that may receive this run, instead of those of the job's application.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<String>,
+    /// For `resume`: the first instant at which the job can be due. The default is now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<u64>,
+}
+
+/// The parameters of the request that pauses or resumes all jobs.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct AllJobs {
+    /// For `resume`: the first instant at which a job can be due. The default is now.
+    pub from: Option<u64>,
+}
+
+/// The result of pausing or resuming all jobs.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct AllJobsChanged {
+    pub changed: usize,
+    /// The number of jobs that were not resumed, because they were stopped in XXL-JOB.
+    pub stopped: usize,
 }
 
 /// The result of `trigger`: the run if the caller waited for it, otherwise its ID.
@@ -320,6 +366,12 @@ pub struct Run {
     /// The ID of the run's trace. The trace exists only if tracing is on.
     #[serde(default)]
     pub trace: String,
+    /// Whether this is a run of a workflow.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_steps: bool,
+    /// The run of the workflow that started this run as one of its steps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<u64>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -376,6 +428,32 @@ pub struct Explanation {
 pub struct Executor {
     pub app: String,
     pub address: String,
+    /// Whether the address is listed in the application's group, instead of being registered.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_static: bool,
+}
+
+/// The settings of an application's executors.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct ExecutorGroup {
+    /// XXL-JOB's `jobGroup`. `PUT` ignores it.
+    pub id: i32,
+    /// The application. `PUT` takes it from the path.
+    pub app: String,
+    pub title: String,
+    /// The URLs of the executors. If there are any, registrations are ignored.
+    pub addresses: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ExecutorGroupList {
+    pub groups: Vec<ExecutorGroup>,
+    pub more: bool,
+    pub total: Option<usize>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -393,6 +471,8 @@ pub struct ExecutorList {
 pub struct JobQuery {
     pub app: Option<String>,
     pub paused: Option<bool>,
+    /// Selects only workflows, or only other jobs.
+    pub workflows: Option<bool>,
     /// Selects the jobs whose last finished run failed or was lost.
     pub failing: bool,
     /// Selects the scheduled jobs whose application has no executor.
@@ -415,23 +495,4 @@ pub struct PutJobQuery {
 pub struct DueTimes {
     /// The next five due times. A fixed delay has none, because it depends on the end of a run.
     pub next: Vec<u64>,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(default)]
-pub struct DumpQuery {
-    /// The time zone of the cron expressions. The default is UTC.
-    pub zone: Option<String>,
-}
-
-/// The jobs in a dump of XXL-JOB's database.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(default)]
-pub struct DumpedJobs {
-    /// The definitions with their names, in the form that `PUT` accepts.
-    pub jobs: Vec<serde_json::Value>,
-    /// The names of the jobs that exist already.
-    pub existing: Vec<String>,
 }

@@ -1,0 +1,68 @@
+//! A plain client connection, with which tools read tables of a MySQL or MariaDB server.
+
+use diwan_sharding::Column;
+
+use crate::DataSource;
+use crate::backend::{Backend, BackendError, Kind, ResponseStart, Row};
+
+/// The number of the collation `utf8mb4_general_ci`.
+const UTF8MB4: u8 = 45;
+/// MySQL's `ER_NO_SUCH_TABLE`.
+const NO_SUCH_TABLE: u16 = 1146;
+
+/// The server cannot be reached, or has rejected the login or a query.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ReadError(String);
+
+impl From<BackendError> for ReadError {
+    fn from(error: BackendError) -> Self {
+        Self(error.to_string())
+    }
+}
+
+/// One row of a result: the name and the value of each column.
+pub type NamedRow = Vec<(String, Option<Vec<u8>>)>;
+
+/// A connection whose queries all see one consistent snapshot and cannot write.
+pub struct TableReader(Backend);
+
+impl TableReader {
+    /// Logs in and starts the snapshot. `url` has the form and the options of a JDBC URL.
+    ///
+    /// # Errors
+    /// The URL is invalid, or the login fails.
+    pub async fn connect(url: &str, user: &str, password: &str) -> Result<Self, ReadError> {
+        let source = DataSource::from_url(url, user, password).map_err(ReadError)?;
+        let mut backend = Backend::connect(0, &source, Kind::new(0, UTF8MB4)).await?;
+        let start = "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY";
+        backend.control(&[start]).await?;
+        Ok(Self(backend))
+    }
+
+    /// Runs a query and returns its rows in UTF-8, or `None` if its table does not exist.
+    ///
+    /// # Errors
+    /// The server rejects the query for another reason, or the connection fails.
+    pub async fn rows(&mut self, sql: &str) -> Result<Option<Vec<NamedRow>>, ReadError> {
+        self.0.send_query(sql.as_bytes()).await?;
+        let definitions = match self.0.answer().await {
+            Ok(ResponseStart::Columns(definitions)) => definitions,
+            Ok(_) => return Ok(Some(Vec::new())),
+            Err(error) if error.number() == Some(NO_SUCH_TABLE) => return Ok(None),
+            Err(error) => return Err(error.into()),
+        };
+        let names = definitions.iter().map(|payload| {
+            let column = Column::read(payload, false).unwrap_or_default();
+            String::from_utf8_lossy(&column.name).into_owned()
+        });
+        let (names, mut rows) = (Vec::from_iter(names), Vec::new());
+        while let Row::Row(row) = self.0.row().await? {
+            let values = diwan_mysql::read_text_row(&row);
+            let values = values.map_err(|error| ReadError(error.to_string()))?;
+            let values = values.into_iter().map(|value| value.map(<[u8]>::to_vec));
+            rows.push(names.iter().cloned().zip(values).collect());
+        }
+        Ok(Some(rows))
+    }
+}

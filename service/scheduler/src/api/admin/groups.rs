@@ -1,0 +1,100 @@
+//! The admin API for executors and their groups.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use diwan_admin::job::{Executor, ExecutorGroup, ExecutorGroupList, ExecutorList};
+use diwan_admin::server::{Call, Reply};
+use diwan_admin::{ApiError, Empty};
+
+use super::{check_group, require_upgrade};
+use crate::api::Jobs;
+use crate::state::{Command, Job};
+
+/// Returns the stored groups, and one for each other application that has jobs.
+pub(in crate::api) async fn all_groups(jobs: &Jobs) -> Result<Vec<ExecutorGroup>, ApiError> {
+    let (stored, all) = jobs.look(|all| (all.groups().clone(), all.jobs()));
+    let collect = move || {
+        let mut apps = BTreeSet::from_iter(stored.iter().map(|group| &*group.app));
+        apps.extend(all.iter().map(Job::app).filter(|app| !app.is_empty()));
+        let group = |app: &str| {
+            stored.get(app).cloned().unwrap_or_else(|| ExecutorGroup {
+                id: stored.id(app),
+                app: app.to_owned(),
+                title: app.to_owned(),
+                addresses: Vec::new(),
+            })
+        };
+        apps.into_iter().map(group).collect()
+    };
+    tokio::task::spawn_blocking(collect)
+        .await
+        .map_err(ApiError::internal)
+}
+
+pub(super) async fn list(jobs: Jobs, call: Call) -> Reply<ExecutorGroupList> {
+    let (query, mut groups) = (call.list()?, all_groups(&jobs).await?);
+    groups.retain(|group| query.matches(&group.app) || query.matches(&group.title));
+    let page = query.page(groups);
+    Ok(Json(ExecutorGroupList {
+        groups: page.items,
+        more: page.more,
+        total: page.total,
+    }))
+}
+
+pub(super) async fn put(jobs: Jobs, call: Call) -> Reply<ExecutorGroup> {
+    let mut group = ExecutorGroup {
+        id: 0,
+        app: call.path("app").to_owned(),
+        ..call.json_or_default()?
+    };
+    if group.title.is_empty() {
+        let stored = jobs.look(|all| {
+            all.groups()
+                .get(&group.app)
+                .map(|stored| stored.title.clone())
+        });
+        group.title = stored.unwrap_or_else(|| group.app.clone());
+    }
+    check_group(&group)?;
+    require_upgrade(&jobs).await?;
+    let id = jobs
+        .change(Command::PutGroup {
+            group: Box::new(group.clone()),
+            renames: None,
+        })
+        .await?;
+    Ok(Json(ExecutorGroup {
+        id: id as i32,
+        ..group
+    }))
+}
+
+pub(super) async fn remove(jobs: Jobs, call: Call) -> Reply<Empty> {
+    require_upgrade(&jobs).await?;
+    match jobs
+        .change(Command::RemoveGroup(call.path("app").to_owned()))
+        .await?
+    {
+        0 => Err(ApiError::missing("group", call.path("app"))),
+        _ => Ok(Json(Empty {})),
+    }
+}
+
+pub(super) async fn executors(jobs: Jobs, call: Call) -> Reply<ExecutorList> {
+    let query = call.list()?;
+    let (all, groups) = jobs.look(|all| (all.executors(), all.groups().clone()));
+    let matches = all.filter(|one| query.matches(&one.app) || query.matches(&one.address));
+    let matches = matches.map(|one| Executor {
+        is_static: !groups.addresses(&one.app).is_empty(),
+        app: one.app,
+        address: one.address,
+    });
+    let page = query.page(matches.collect());
+    Ok(Json(ExecutorList {
+        executors: page.items,
+        more: page.more,
+        total: page.total,
+    }))
+}

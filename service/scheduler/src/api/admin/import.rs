@@ -1,0 +1,203 @@
+//! The admin API that reads a dump of XXL-JOB and imports its jobs.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use diwan_admin::ApiError;
+use diwan_admin::job::{
+    self as api, DumpQuery, DumpedJobs, ImportedJobResult, JobImport, JobImportQuery,
+    JobImportResult,
+};
+use diwan_admin::server::{Call, Reply};
+use diwan_xxl::Database;
+
+use super::{ADMIN_BODY_BYTES_MAX, check, check_group, next_times, parse_spec, require_upgrade};
+use crate::api::{ChangeError, Jobs, SUBMIT_TIMEOUT, mail};
+use crate::schedule::Schedule;
+use crate::state::{Command, Import, ImportedJob, Scheduler};
+
+/// Larger IDs would leave too few for new jobs.
+const ID_MAX: i32 = 2_000_000_000;
+
+pub(super) async fn dump(jobs: Jobs, call: Call) -> Reply<DumpedJobs> {
+    let DumpQuery { zone } = call.query()?;
+    let read = move || {
+        let database = Database::from_dump(&call.body[..]);
+        let import =
+            database.and_then(|database| database.import(zone.as_deref().unwrap_or("UTC")));
+        let import = import.map_err(|error| ApiError::invalid_field("file", error))?;
+        let names = import.jobs.iter().map(|job| &job.name);
+        let existing = names.filter(|name| jobs.look(|all| all.job(name).is_some()));
+        Ok(Json(DumpedJobs {
+            existing: existing.cloned().collect(),
+            import,
+        }))
+    };
+    tokio::task::spawn_blocking(read)
+        .await
+        .map_err(ApiError::internal)?
+}
+
+pub(super) async fn import(jobs: Jobs, call: Call) -> Reply<JobImportResult> {
+    let query: JobImportQuery = call.query()?;
+    require_upgrade(&jobs).await?;
+    jobs.host.read(SUBMIT_TIMEOUT).await;
+    let (dry_run, planning) = (query.dry_run, jobs.clone());
+    let planned = tokio::task::spawn_blocking(move || plan(&planning, call.json()?, &query)).await;
+    let (import, mut result) = planned.map_err(ApiError::internal)??;
+    if !dry_run {
+        jobs.change(Command::Import(Box::new(import))).await?;
+        jobs.host.read(SUBMIT_TIMEOUT).await;
+        // A job that was created meanwhile can have changed the IDs of renumbered jobs.
+        for job in &mut result.jobs {
+            job.id = jobs.look(|all| all.job(&job.name).map_or(job.id, |job| job.id));
+        }
+    }
+    Ok(Json(result))
+}
+
+/// Validates an import, and predicts its result.
+fn plan(
+    jobs: &Jobs,
+    request: JobImport,
+    query: &JobImportQuery,
+) -> Result<(Import, JobImportResult), ApiError> {
+    let JobImport {
+        groups,
+        jobs: requested,
+        mut notes,
+    } = request;
+    let within =
+        |what: String| move |error: ApiError| ApiError::invalid(format!("{what}: {error}"));
+    let (mut ids, mut names) = (BTreeSet::new(), BTreeSet::new());
+    let mut check_identity = |kind: &'static str, id: i32, name: &str| {
+        let is_valid = (1..=ID_MAX).contains(&id)
+            && ids.insert((kind, id))
+            && names.insert((kind, name.to_owned()));
+        is_valid.then_some(()).ok_or_else(|| {
+            ApiError::invalid(
+                "its ID and name must be unique, and the ID must be from 1 to 2,000,000,000",
+            )
+        })
+    };
+    for group in &groups {
+        let checked =
+            check_identity("group", group.id, &group.app).and_then(|()| check_group(group));
+        checked.map_err(within(format!("group {} ({:.100})", group.id, group.app)))?;
+    }
+    let (mut import, now_ms) = (
+        Import {
+            groups,
+            jobs: Vec::new(),
+            renumber: query.renumber,
+        },
+        jobs.host.state().wall_ms(),
+    );
+    for job in requested {
+        let what = format!("job {} ({:.100})", job.id, job.name);
+        let job = check_identity("job", job.id, &job.name)
+            .and_then(|()| convert(job, now_ms, &mut notes));
+        let job = job.map_err(within(what))?;
+        import.jobs.push(ImportedJob {
+            is_paused: job.is_stopped || query.paused,
+            ..job
+        });
+    }
+    if serde_json::to_vec(&import).map_or(0, |json| json.len()) > ADMIN_BODY_BYTES_MAX {
+        return Err(ApiError::invalid(
+            "the import exceeds 7 MiB; import the groups in several parts",
+        ));
+    }
+    if !jobs.mailer.has_server()
+        && import
+            .jobs
+            .iter()
+            .any(|job| !job.spec.alarm_emails.is_empty())
+    {
+        notes.push(
+            "Jobs have alarm addresses, but no email is sent until job.smtp_server is set."
+                .to_owned(),
+        );
+    }
+    let before = jobs.look(Scheduler::clone);
+    let replaced = Vec::from_iter(
+        import
+            .jobs
+            .iter()
+            .map(|job| before.job(&job.name).is_some()),
+    );
+    let after = before.preview(&import).map_err(ChangeError::from)?;
+    for group in import
+        .groups
+        .iter()
+        .filter(|group| after.groups().id(&group.app) != group.id)
+    {
+        notes.push(format!(
+            "Group {} has the ID {} instead, because its own is in use.",
+            group.id,
+            after.groups().id(&group.app)
+        ));
+    }
+    let mut result = JobImportResult {
+        jobs: Vec::new(),
+        groups: import.groups.len(),
+        notes,
+    };
+    for (job, replaced) in import.jobs.iter().zip(replaced) {
+        let id = after.job(&job.name).map_or(job.id, |job| job.id);
+        if id != job.id {
+            result.notes.push(format!(
+                "Job {} has the ID {id} instead, because its ID or name is in use.",
+                job.id
+            ));
+        }
+        result.jobs.push(ImportedJobResult {
+            name: job.name.clone(),
+            id,
+            replaced,
+            paused: job.is_paused,
+            stopped: job.is_stopped,
+        });
+    }
+    Ok((import, result))
+}
+
+fn convert(
+    job: api::ImportedJob,
+    now_ms: u64,
+    notes: &mut Vec<String>,
+) -> Result<ImportedJob, ApiError> {
+    let (id, mut is_stopped) = (job.id, job.paused);
+    let mut spec = parse_spec(serde_json::json!(job.spec))?;
+    for address in spec
+        .alarm_emails
+        .extract_if(.., |address| !mail::is_address(address))
+    {
+        notes.push(format!(
+            "Job {id}: its invalid alarm address {address:?} is left out."
+        ));
+    }
+    if is_stopped && let Err(error) = spec.schedule.timing() {
+        notes.push(format!(
+            "Job {id}: its invalid schedule is left out ({error})."
+        ));
+        spec.schedule = Schedule::default();
+    }
+    check(&job.name, &spec)?;
+    if !is_stopped && next_times(&spec.schedule, now_ms, 1).is_err() {
+        notes.push(format!(
+            "Job {id} is imported as stopped, because its schedule has expired."
+        ));
+        is_stopped = true;
+    }
+    Ok(ImportedJob {
+        id,
+        name: job.name,
+        spec,
+        is_paused: is_stopped,
+        is_stopped,
+        created_ms: job.created.unwrap_or_default(),
+        script_ms: job.script_changed.unwrap_or_default(),
+        phase_ms: job.phase.unwrap_or_default(),
+    })
+}

@@ -1,0 +1,105 @@
+//! The admin API for the versions and runs of workflows.
+
+use axum::Json;
+use diwan_admin::ApiError;
+use diwan_admin::job::{
+    StepAction, StepRequest, StepStatus, WorkflowRun, WorkflowVersion, WorkflowVersionList,
+};
+use diwan_admin::server::{Call, Reply};
+use diwan_auth::Principal;
+
+use super::runs::run_id;
+use super::{describe_run, find_job, find_run, require_upgrade};
+use crate::api::{Jobs, SUBMIT_TIMEOUT};
+use crate::state::{Command, Outcome, StepChange};
+
+pub(super) async fn versions(jobs: Jobs, call: Call) -> Reply<WorkflowVersionList> {
+    let (query, job) = (call.list()?, find_job(&jobs, call.path("name"))?);
+    let graphs = job
+        .graphs()
+        .rev()
+        .filter(|graph| graph.steps.iter().any(|step| query.matches(&step.name)));
+    let versions = graphs.map(|graph| WorkflowVersion {
+        version: graph.version,
+        changed: graph.changed_ms,
+        steps: graph.steps.to_vec(),
+    });
+    let page = query.page(versions.collect());
+    Ok(Json(WorkflowVersionList {
+        versions: page.items,
+        more: page.more,
+        total: page.total,
+    }))
+}
+
+pub(super) async fn read(jobs: Jobs, call: Call) -> Reply<WorkflowRun> {
+    let run = find_run(&jobs, run_id(&call)?).await?;
+    if !run.has_steps() {
+        return Err(ApiError::not_found(format!("run {} has no steps", run.id)));
+    }
+    let steps = run
+        .progress
+        .iter()
+        .flat_map(|progress| progress.steps.iter().zip(&progress.states));
+    let steps = steps.map(|(step, status)| StepStatus {
+        step: step.clone(),
+        state: status.state,
+        result: status.result.clone(),
+        note: status.note.clone(),
+        run: status.run,
+        starts: status.starts,
+        started: status.started_ms,
+        ended: status.ended_ms,
+    });
+    Ok(Json(WorkflowRun {
+        version: run.progress.as_ref().map_or(0, |progress| progress.version),
+        resumable: jobs.look(|all| all.is_resumable(run.job, run.id)),
+        steps: steps.collect(),
+        run: describe_run(&run),
+    }))
+}
+
+pub(super) async fn act(jobs: Jobs, call: Call) -> Reply<WorkflowRun> {
+    let StepRequest { comment, result } = call.json_or_default()?;
+    let (action, verb) = match call.path("action") {
+        "approve" => (StepAction::Approve, "approved"),
+        "reject" => (StepAction::Reject, "rejected"),
+        "retry" => (StepAction::Retry, "retried"),
+        "skip" => (StepAction::Skip, "skipped"),
+        action => {
+            return Err(ApiError::invalid(format!(
+                "unknown action {action:?}: use approve, reject, retry or skip"
+            )));
+        }
+    };
+    if comment.len().max(result.len()) > Outcome::MESSAGE_BYTES_MAX {
+        return Err(ApiError::invalid(
+            "comment and result can each have at most 2,000 bytes",
+        ));
+    }
+    let user = call.extension::<Principal>().ok().and_then(Principal::name);
+    let separator = if comment.is_empty() { "" } else { ": " };
+    let change = StepChange {
+        run: run_id(&call)?,
+        step: call.path("step").to_owned(),
+        action,
+        note: format!(
+            "{verb} by {}{separator}{comment}",
+            user.unwrap_or("an operator")
+        ),
+        result,
+    };
+    apply(jobs, call, Command::ChangeStep(Box::new(change))).await
+}
+
+pub(super) async fn resume(jobs: Jobs, call: Call) -> Reply<WorkflowRun> {
+    let command = Command::ResumeRun(run_id(&call)?);
+    apply(jobs, call, command).await
+}
+
+async fn apply(jobs: Jobs, call: Call, command: Command) -> Reply<WorkflowRun> {
+    require_upgrade(&jobs).await?;
+    jobs.change(command).await?;
+    jobs.host.read(SUBMIT_TIMEOUT).await;
+    read(jobs, call).await
+}

@@ -1,0 +1,214 @@
+//! The routes below `/joblog`.
+
+use std::cell::RefCell;
+use std::collections::HashSet;
+use std::ops::RangeInclusive;
+
+use diwan_admin::ApiError;
+use jiff::civil::DateTime;
+use serde_json::{Value, json};
+
+use super::{Call, TIME_FORMAT, success};
+use crate::api::admin::{find_run, kill_run, read_log, scan_runs};
+use crate::state::{Command, Job, Run, RunState};
+
+const DAY_MS: u64 = 86_400_000;
+
+/// Returns `triggerCode` and `handleCode`. Each is 0 until its phase has a result.
+fn codes(run: &Run) -> (i32, i32) {
+    match (run.state, &run.outcome) {
+        (RunState::Decided, _) => (0, 0),
+        (RunState::Skipped, _) => (500, 0),
+        (RunState::Failed, _) if run.executor.is_none() => (500, 0),
+        (_, outcome) => (200, outcome.as_ref().map_or(0, |outcome| outcome.code)),
+    }
+}
+
+fn describe(call: &Call, run: &Run, job: &Job, group: i32) -> Value {
+    let ((trigger_code, handle_code), spec) = (codes(run), job.spec());
+    let message = run.outcome.as_ref().map(|outcome| &outcome.message);
+    json!({
+        "id": run.id,
+        "jobGroup": group,
+        "jobId": run.job,
+        "executorAddress": run.executor,
+        "executorHandler": spec.handler,
+        "executorParam": run.params.as_ref().unwrap_or(&spec.params),
+        "executorShardingParam": (run.shards > 1).then(|| format!("{}/{}", run.shard, run.shards)),
+        "executorFailRetryCount": spec.retries.saturating_sub(run.attempt - 1),
+        "triggerTime": call.date(run.started_ms()),
+        "triggerCode": trigger_code,
+        "triggerMsg": message.filter(|_| trigger_code == 500),
+        "handleTime": run.ended_ms.filter(|_| handle_code != 0).map(|ms| call.date(ms)),
+        "handleCode": handle_code,
+        "handleMsg": message.filter(|_| handle_code != 0),
+        "alarmStatus": 0,
+    })
+}
+
+/// Calls `each` for the runs that `jobGroup` and `jobId` select, the newest first. It covers the
+/// runs in memory and one scan of the archive, which reads the newest 100,000.
+fn each_run(call: &Call, each: impl FnMut(&Run, &Job, i32)) -> Result<(), ApiError> {
+    let wanted = |name| {
+        call.form
+            .number::<i32>(name)
+            .map(|id| id.filter(|id| *id > 0))
+    };
+    let (wanted_job, wanted_group) = (wanted("jobId")?, wanted("jobGroup")?);
+    let (all, groups, hidden) = call
+        .jobs()
+        .look(|all| (all.jobs(), all.groups().clone(), all.hidden_runs().clone()));
+    let each = RefCell::new(each);
+    let visit = |run: &Run| {
+        // XXL-JOB deletes the runs of a deleted job.
+        let job = all
+            .get(run.job)
+            .filter(|job| call.may_read(job.app()) && !hidden.contains(run, job.app()))?;
+        let group = groups.id(job.app());
+        let is_wanted =
+            wanted_job.map_or(wanted_group.is_none_or(|id| id == group), |id| id == job.id);
+        is_wanted.then(|| each.borrow_mut()(run, job, group))
+    };
+    // A run can move to the archive during the scan.
+    let seen: HashSet<u64> = scan_runs(call.jobs(), 0, true)
+        .filter_map(|run| visit(&run).map(|()| run.id))
+        .collect();
+    if let Some(archive) = call.jobs().archive() {
+        let scanned = archive.list(None, 1, |record| {
+            let run: Run = serde_json::from_slice(&record.value).ok()?;
+            if !seen.contains(&run.id) {
+                visit(&run);
+            }
+            None::<()>
+        });
+        scanned.map_err(ApiError::internal)?;
+    }
+    Ok(())
+}
+
+/// Parses `filterTime`, such as `2026-12-20 00:00:00 - 2026-12-20 23:59:59`.
+fn period(call: &Call) -> Result<RangeInclusive<u64>, ApiError> {
+    let text = call.form.text("filterTime").trim();
+    if text.is_empty() {
+        return Ok(0..=u64::MAX);
+    }
+    let millis = |text: &str| {
+        let time = call
+            .web
+            .zone
+            .to_timestamp(DateTime::strptime(TIME_FORMAT, text).ok()?);
+        Some(time.ok()?.as_millisecond().max(0).unsigned_abs())
+    };
+    let period = text
+        .split_once(" - ")
+        .and_then(|(from, to)| Some(millis(from)?..=millis(to)? + 999));
+    period.ok_or_else(|| {
+        ApiError::invalid(
+            "filterTime: must have the form 2026-12-20 00:00:00 - 2026-12-20 23:59:59",
+        )
+    })
+}
+
+pub(super) async fn list(call: Call) -> Result<Value, ApiError> {
+    call.form
+        .allow_only("start length offset pagesize jobGroup jobId logStatus filterTime")?;
+    call.scan(|call| {
+        let ((offset, length), period) = (call.window()?, period(call)?);
+        let (status, mut rows, mut total) = (call.form.number::<i32>("logStatus")?, Vec::new(), 0);
+        each_run(call, |run, job, group| {
+            let has_status = match status {
+                Some(1) => run.state == RunState::Succeeded,
+                Some(2) => !run.state.is_open() && run.state != RunState::Succeeded,
+                Some(3) => run.state == RunState::Running,
+                _ => true,
+            };
+            if has_status && period.contains(&run.started_ms()) {
+                if total >= offset && rows.len() < length {
+                    rows.push(describe(call, run, job, group));
+                }
+                total += 1;
+            }
+        })?;
+        Ok(call.page(rows, total))
+    })
+    .await
+}
+
+pub(super) async fn log(call: &Call) -> Result<Value, ApiError> {
+    // Up to 2.3, the caller also names the executor. Only the run's own executor is called.
+    call.form
+        .allow_only("logId fromLineNum executorAddress triggerTime")?;
+    let run = find_run(call.jobs(), call.form.required("logId")?).await?;
+    call.job(run.job)?;
+    let from = call.form.number("fromLineNum")?.unwrap_or(1);
+    let log = read_log(call.jobs(), &run, from).await?;
+    let to = log.to.unwrap_or_default();
+    let is_end = !run.state.is_open() && to < from.cast_signed();
+    // XXL-JOB's page inserts the log as HTML, in which executors separate lines with `<br>`.
+    let escaped = log
+        .text
+        .replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;")
+        .replace('"', "&quot;");
+    let text = escaped.replace("&lt;br&gt;", "<br>");
+    Ok(success(
+        json!({ "fromLineNum": from, "toLineNum": to, "logContent": text, "end": is_end }),
+    ))
+}
+
+pub(super) async fn kill(call: &Call) -> Result<Value, ApiError> {
+    call.form.allow_only("id")?;
+    let run = find_run(call.jobs(), call.form.required("id")?).await?;
+    call.writable_job(run.job)?;
+    kill_run(call.jobs(), run.id).await?;
+    Ok(success(()))
+}
+
+pub(super) async fn clear(call: Call) -> Result<Value, ApiError> {
+    call.form.allow_only("jobGroup jobId type")?;
+    let wanted = |name| {
+        call.form
+            .number::<i32>(name)
+            .map(|id| id.filter(|id| *id > 0))
+    };
+    let (job, mut app) = (wanted("jobId")?, None);
+    match (job, wanted("jobGroup")?) {
+        (Some(id), _) => _ = call.writable_job(id)?,
+        (None, Some(id)) => call.require_write(app.insert(call.group(id).await?.app))?,
+        (None, None) => call.require_write("*")?,
+    }
+    let (days, kept) = match call.form.required("type")? {
+        1 => (31, 0),
+        2 => (92, 0),
+        3 => (184, 0),
+        4 => (366, 0),
+        5 => (0, 1_000),
+        6 => (0, 10_000),
+        7 => (0, 30_000),
+        8 => (0, 100_000),
+        9 => (0, 0),
+        _ => return Err(ApiError::invalid("type: must be from 1 to 9")),
+    };
+    let find_limit = move |call: &Call| {
+        let mut starts = Vec::new();
+        if kept > 0 {
+            each_run(call, |run, _, _| starts.push(run.started_ms()))?;
+        }
+        starts.sort_unstable_by(|one, other| other.cmp(one));
+        Ok(match kept {
+            0 => call.now_ms().saturating_sub(days * DAY_MS),
+            _ => starts.get(kept - 1).copied().unwrap_or(0),
+        })
+    };
+    let jobs = call.jobs().clone();
+    let before_ms = call.scan(find_limit).await?;
+    super::require_upgrade(&jobs).await?;
+    jobs.change(Command::HideRuns {
+        job,
+        app,
+        before_ms,
+    })
+    .await?;
+    Ok(success(()))
+}

@@ -1,0 +1,183 @@
+//! Creates, changes, pauses and deletes jobs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use diwan_service_host::Output;
+
+use super::start::Start;
+use super::{CommandResult, Job, Reason, Rejection, Run, RunState, Scheduler, Spec};
+use crate::cron::shorten_names;
+
+/// Returns the names of the jobs that a job starts.
+fn successors(spec: &Spec) -> impl Iterator<Item = &String> {
+    let steps = spec.steps.iter().filter_map(|step| step.job.as_ref());
+    spec.children.iter().chain(steps)
+}
+
+impl Scheduler {
+    /// Returns whether a job with this definition would start itself, directly or indirectly.
+    fn is_cycle(&self, name: &str, spec: &Spec) -> bool {
+        let (mut open, mut seen) = (Vec::from_iter(successors(spec)), BTreeSet::new());
+        while let Some(next) = open.pop() {
+            if next == name {
+                return true;
+            }
+            if let Some(job) = self.job(next).filter(|_| seen.insert(next)) {
+                open.extend(successors(&job.template));
+            }
+        }
+        false
+    }
+
+    pub(super) fn put(
+        &mut self,
+        name: String,
+        spec: Spec,
+        paused: Option<bool>,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        if self.is_cycle(&name, &spec) {
+            return Err(Rejection::Cycle(name));
+        }
+        for step in spec.steps.iter() {
+            if let Some(job) = step
+                .job
+                .as_ref()
+                .filter(|job| self.job(job).is_none_or(Job::is_workflow))
+            {
+                return Err(Rejection::InvalidStepJob(step.name.clone(), job.clone()));
+            }
+        }
+        let id = match self.jobs.named(&name) {
+            Some(job) => job.id,
+            None => {
+                self.head.last_job += 1;
+                let id = self.head.last_job;
+                self.jobs.insert(Job::new(id, &name, self.head.now_ms));
+                id
+            }
+        };
+        if let Some(is_paused) = paused {
+            self.pause(id, is_paused);
+        }
+        self.define(id, spec);
+        self.plan(id, output);
+        Ok(id.unsigned_abs().into())
+    }
+
+    /// Replaces the definition of a job. The caller must then plan the job.
+    pub(super) fn define(&mut self, id: i32, spec: Spec) {
+        let (now_ms, has_version_3) = (self.head.now_ms, self.has_version_3());
+        let is_changed = |job: &&Job| job.version == 0 || *job.spec() != spec;
+        let Some(job) = self.jobs.get(id).filter(is_changed) else {
+            return;
+        };
+        let is_same_schedule = job.schedule() == spec.schedule;
+        if !is_same_schedule {
+            self.take_back(id);
+        }
+        let Some(job) = self.jobs.get_mut(id) else {
+            return;
+        };
+        job.version += 1;
+        let keeps_script =
+            has_version_3 && spec.script.is_some() && job.template.script == spec.script;
+        let script_ms = if keeps_script { job.script_ms() } else { 0 };
+        job.change_rare(|rare| (rare.planning, rare.script_ms) = (None, script_ms));
+        if !is_same_schedule {
+            job.count_from(now_ms);
+            job.change_rare(|rare| rare.ran_early.clear());
+        }
+        job.change_script(spec.script.as_ref(), now_ms);
+        job.change_graph(&spec.steps, now_ms);
+        job.changed_ms = now_ms;
+        job.set_spec(spec, &mut self.templates);
+        if is_same_schedule {
+            // Runs that were decided ahead keep their time and get the new definition.
+            let (spec, script_ms) = (job.spec(), job.script_ms());
+            let is_early = |run: &Run| run.state == RunState::Decided && run.due_ms > now_ms;
+            for run in self.open_runs_of(id, is_early) {
+                if let Some(run) = self.run_mut(run) {
+                    (run.spec, run.changed_ms) = (Some(spec.clone()), script_ms);
+                }
+            }
+        }
+    }
+
+    pub(super) fn create(
+        &mut self,
+        mut name: String,
+        mut spec: Spec,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        while self.job(&name).is_some() {
+            name = format!("{name} ({})", self.head.last_job + 1);
+        }
+        if spec.description == name {
+            spec.description.clear();
+        }
+        let id = self.put(name.clone(), spec, Some(true), output)?;
+        let now_ms = self.head.now_ms;
+        self.named(&name)?
+            .change_rare(|rare| (rare.created_ms, rare.start.is_stopped) = (now_ms, true));
+        Ok(id)
+    }
+
+    pub(super) fn pause(&mut self, id: i32, is_paused: bool) {
+        let job = self.jobs.get(id);
+        if job.is_none_or(|job| job.is_paused == is_paused) {
+            return;
+        }
+        let now_ms = self.head.now_ms;
+        self.take_back(id);
+        if let Some(job) = self.jobs.get_mut(id) {
+            job.is_paused = is_paused;
+            if is_paused {
+                job.begin_gap(now_ms, None, Reason::Paused)
+            } else {
+                job.end_pause(now_ms)
+            }
+            job.change_rare(|rare| rare.start = Start::NONE);
+            // Due times during a pause do not count as missed.
+            job.count_from(now_ms);
+        }
+    }
+
+    pub(super) fn rest(
+        &mut self,
+        name: &str,
+        is_paused: bool,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        let id = self.named(name)?.id;
+        self.pause(id, is_paused);
+        self.plan(id, output);
+        Ok(0)
+    }
+
+    pub(super) fn remove(&mut self, name: &str) -> CommandResult {
+        let id = self.named(name)?.id;
+        self.take_back(id);
+        self.jobs.remove(id);
+        self.requests.remove_job(id);
+        self.past.set(id, Default::default());
+        self.head.hidden.remove_job(id);
+        self.release_resumable(id, 0);
+        Ok(0)
+    }
+
+    /// Rewrites the cron expressions that earlier releases read differently, when the log reaches
+    /// version 3. The jobs keep their due times.
+    pub(super) fn adopt_cron_expressions(&mut self) {
+        let short =
+            |job: &Job| Some((job.id, shorten_names(job.template.schedule.cron.as_ref()?)?));
+        for (id, cron) in Vec::from_iter(self.jobs.pages().iter().filter_map(short)) {
+            if let Some(job) = self.jobs.get_mut(id) {
+                let mut spec = Arc::unwrap_or_clone(job.spec());
+                spec.schedule.cron = Some(cron);
+                job.set_spec(spec, &mut self.templates);
+            }
+        }
+    }
+}

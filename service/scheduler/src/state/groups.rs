@@ -1,0 +1,120 @@
+//! Executor groups: the IDs by which XXL-JOB's API names applications, and static addresses.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use diwan_admin::job::ExecutorGroup;
+use diwan_service_host::Output;
+use serde::{Deserialize, Serialize};
+
+use super::executors::hash;
+use super::{CommandResult, Rejection, Scheduler, Spec};
+
+const GROUPS_MAX: usize = 10_000;
+/// An application without a stored group has an ID from this number on, derived from its name.
+const DERIVED_IDS: i32 = 1_000_000_000;
+
+/// The stored groups. It is cheap to clone.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Groups {
+    by_app: Arc<BTreeMap<String, ExecutorGroup>>,
+    last_id: i32,
+}
+
+impl Groups {
+    /// Iterates over the stored groups in the order of their applications.
+    pub fn iter(&self) -> impl Iterator<Item = &ExecutorGroup> {
+        self.by_app.values()
+    }
+
+    /// Returns the stored group of an application.
+    pub fn get(&self, app: &str) -> Option<&ExecutorGroup> {
+        self.by_app.get(app)
+    }
+
+    /// Returns the ID of an application's group, whether that is stored or not.
+    pub fn id(&self, app: &str) -> i32 {
+        let derived = || DERIVED_IDS + (hash(&[app.as_bytes()]) % DERIVED_IDS as u64) as i32;
+        self.get(app).map_or_else(derived, |group| group.id)
+    }
+
+    /// Returns the static addresses of an application. Without any, its registrations apply.
+    pub fn addresses(&self, app: &str) -> &[String] {
+        self.get(app).map_or(&[], |group| &group.addresses)
+    }
+
+    /// Returns the other application whose group has the ID of `group`.
+    pub(super) fn rival(&self, group: &ExecutorGroup) -> Option<&str> {
+        let rival = self
+            .iter()
+            .find(|other| other.id == group.id && other.app != group.app);
+        rival.map(|rival| &*rival.app)
+    }
+
+    pub(super) fn put(&mut self, mut group: ExecutorGroup) -> CommandResult {
+        let current = self.get(&group.app).map(|current| current.id);
+        if current.is_none() && self.by_app.len() >= GROUPS_MAX {
+            return Err(Rejection::Conflict(format!(
+                "there can be at most {GROUPS_MAX} executor groups"
+            )));
+        }
+        if group.id == 0 {
+            group.id = current.unwrap_or(self.last_id + 1);
+        }
+        let id = group.id;
+        if id < DERIVED_IDS {
+            self.last_id = self.last_id.max(id);
+        }
+        Arc::make_mut(&mut self.by_app).insert(group.app.clone(), group);
+        Ok(id.unsigned_abs().into())
+    }
+
+    fn remove(&mut self, app: &str) -> Option<ExecutorGroup> {
+        Arc::make_mut(&mut self.by_app).remove(app)
+    }
+}
+
+impl Scheduler {
+    /// Returns the stored executor groups.
+    pub fn groups(&self) -> &Groups {
+        &self.head.groups
+    }
+
+    pub(super) fn put_group(
+        &mut self,
+        group: ExecutorGroup,
+        renames: Option<String>,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        let (new, old) = (group.app.clone(), renames.filter(|old| *old != group.app));
+        let mut groups = self.head.groups.clone();
+        if let Some(old) = &old {
+            if groups.get(&new).is_some() {
+                return Err(Rejection::Conflict(format!(
+                    "the group {new:?} already exists"
+                )));
+            }
+            groups.remove(old);
+        }
+        let id = groups.put(group)?;
+        self.head.groups = groups;
+        if let Some(old) = old {
+            for job in self.jobs().iter().filter(|job| job.app() == old) {
+                self.define(
+                    job.id,
+                    Spec {
+                        app: new.clone(),
+                        ..Arc::unwrap_or_clone(job.spec())
+                    },
+                );
+                self.plan(job.id, output);
+            }
+        }
+        Ok(id)
+    }
+
+    pub(super) fn remove_group(&mut self, app: &str) -> CommandResult {
+        self.head.hidden.remove_app(app);
+        Ok(self.head.groups.remove(app).is_some().into())
+    }
+}

@@ -1,0 +1,138 @@
+//! The atomic import of jobs that keep their IDs.
+
+use diwan_admin::job::ExecutorGroup;
+use diwan_service_host::Output;
+use serde::{Deserialize, Serialize};
+
+use super::{CommandResult, Job, Rejection, Scheduler, Spec};
+
+/// Jobs and groups that are stored together or not at all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Import {
+    /// Each group replaces the one of its application.
+    pub groups: Vec<ExecutorGroup>,
+    /// Each job replaces the one of its name.
+    pub jobs: Vec<ImportedJob>,
+    /// Whether an ID that is in use is replaced by another one. Otherwise it is an error.
+    pub renumber: bool,
+}
+
+/// A job with the state that it had in XXL-JOB. A time is zero if it is unknown.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportedJob {
+    /// The job's ID in XXL-JOB.
+    pub id: i32,
+    /// Job name.
+    pub name: String,
+    /// Definition of the job.
+    pub spec: Spec,
+    /// Whether the job is paused after the import.
+    pub is_paused: bool,
+    /// Whether a resume of all jobs skips the paused job.
+    pub is_stopped: bool,
+    /// Creation time.
+    pub created_ms: u64,
+    /// Time of the script's last change.
+    pub script_ms: u64,
+    /// One due time of a fixed rate.
+    pub phase_ms: u64,
+}
+
+impl Scheduler {
+    /// Returns the state that an import would produce.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason why the import would be rejected.
+    pub fn preview(mut self, import: &Import) -> Result<Self, Rejection> {
+        self.store(import, &mut Output::default())?;
+        Ok(self)
+    }
+
+    pub(super) fn import(&mut self, import: &Import, output: &mut Output<Self>) -> CommandResult {
+        self.clone().preview(import)?;
+        self.store(import, output)
+    }
+
+    /// Stores an import. An error leaves a part of it in the state.
+    fn store(&mut self, import: &Import, output: &mut Output<Self>) -> CommandResult {
+        let mut renumbered = Vec::new();
+        for group in &import.groups {
+            match self.head.groups.rival(group) {
+                None => _ = self.head.groups.put(group.clone())?,
+                Some(_) if import.renumber => renumbered.push(ExecutorGroup {
+                    id: 0,
+                    ..group.clone()
+                }),
+                Some(rival) => return Err(in_use("group", &group.app, group.id, rival)),
+            }
+        }
+        for group in renumbered {
+            self.head.groups.put(group)?;
+        }
+        let ids = import.jobs.iter().map(|job| job.id);
+        self.head.last_job = ids.fold(self.head.last_job, i32::max);
+        for job in &import.jobs {
+            self.store_job(job, import.renumber, output)?;
+        }
+        Ok(import.jobs.len() as u64)
+    }
+
+    fn store_job(
+        &mut self,
+        new: &ImportedJob,
+        renumber: bool,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        let (name, now_ms) = (&*new.name, self.head.now_ms);
+        let current = self.job(name);
+        let keeps_running = !new.is_paused && current.is_some_and(|job| !job.is_paused);
+        match (current, self.jobs.get(new.id)) {
+            (Some(current), _) if current.id != new.id && !renumber => {
+                return Err(Rejection::Conflict(format!(
+                    "job {name:?} has the ID {} in XXL-JOB, but {} here; delete it, or import with --renumber",
+                    new.id, current.id
+                )));
+            }
+            (None, Some(rival)) if !renumber => {
+                return Err(in_use("job", name, new.id, rival.name()));
+            }
+            (None, None) => {
+                // A deleted job with this ID may have left unfinished runs.
+                let open = self.open_runs_of(new.id, |_| true).len() as u32;
+                self.jobs.insert(Job {
+                    open,
+                    ..Job::new(new.id, name, now_ms)
+                });
+            }
+            _ => {}
+        }
+        self.put(
+            name.to_owned(),
+            new.spec.clone(),
+            Some(!keeps_running),
+            output,
+        )?;
+        let job = self.named(name)?;
+        let is_new = job.version == 1 && job.runs == 0;
+        job.change_rare(|rare| {
+            rare.created_ms = new.created_ms;
+            if is_new {
+                rare.script_ms = new.script_ms;
+            }
+            if !keeps_running {
+                (rare.start.is_stopped, rare.start.phase_ms) = (new.is_stopped, new.phase_ms);
+            }
+        });
+        if new.is_paused || keeps_running {
+            return Ok(0);
+        }
+        self.resume_from(name, now_ms + 1, output)
+    }
+}
+
+fn in_use(kind: &str, name: &str, id: i32, rival: &str) -> Rejection {
+    Rejection::Conflict(format!(
+        "{kind} {name:?} has the ID {id}, which belongs to {rival:?} here; delete that {kind}, or import with --renumber"
+    ))
+}

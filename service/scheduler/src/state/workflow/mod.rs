@@ -1,0 +1,241 @@
+//! Workflows: jobs whose runs start other jobs as steps.
+//!
+//! The run of a workflow holds the states of its steps. A step starts in the same log entry that
+//! finishes its last predecessor, so a change of leader can neither lose nor repeat it.
+
+mod graph;
+mod operator;
+mod progress;
+mod template;
+
+use std::sync::Arc;
+
+use diwan_admin::job::StepState;
+use diwan_service_host::Output;
+use serde::{Deserialize, Serialize};
+
+pub use self::graph::{GraphError, GraphVersion, check_graph, check_step_count};
+pub use self::operator::StepChange;
+pub use self::progress::{Progress, StepProgress};
+use super::decide::NewRun;
+use super::{Block, CommandResult, OPEN_MAX, Outcome, Rejection, Run, RunState, Scheduler};
+
+/// The step of a workflow for which a job runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepOfRun {
+    /// The ID of the workflow's run.
+    pub run: u64,
+    /// Position of the step.
+    pub index: usize,
+    /// The number of the step's start, from 1. Only an operator starts a step again.
+    pub start: u32,
+    pub(super) retries: Option<u32>,
+    pub(super) retry_ms: Option<u64>,
+}
+
+impl Scheduler {
+    fn step_mut(&mut self, run: u64, index: usize) -> Option<&mut StepProgress> {
+        self.run_mut(run)?.progress.as_mut()?.states.get_mut(index)
+    }
+
+    /// Returns the unfinished runs that the steps of a workflow's run have started.
+    pub fn open_step_runs(&self, id: u64) -> Vec<Arc<Run>> {
+        let Some(progress) = self.run(id).and_then(|run| run.progress.as_ref()) else {
+            return Vec::new();
+        };
+        let running = progress
+            .states
+            .iter()
+            .enumerate()
+            .filter(|(_, status)| status.open > 0);
+        let runs = running.flat_map(|(index, status)| {
+            self.runs_of(status.job, id).filter(move |run| {
+                run.state.is_open()
+                    && run
+                        .step
+                        .as_ref()
+                        .is_some_and(|step| (step.run, step.index) == (id, index))
+            })
+        });
+        runs.cloned().collect()
+    }
+
+    pub(super) fn begin(&mut self, id: u64, output: &mut Output<Self>) -> CommandResult {
+        let run = self
+            .run(id)
+            .filter(|run| run.state == RunState::Decided && run.has_steps());
+        let (run, spec) = run
+            .and_then(|run| Some((run, run.spec.clone()?)))
+            .ok_or(Rejection::NoRun(id))?;
+        if spec.block == Block::DiscardLater
+            && let Some(other) = self
+                .open_runs_of(run.job, |other| other.state == RunState::Running)
+                .first()
+        {
+            let message = format!("run {other} was still running");
+            return self.end(
+                id,
+                RunState::Skipped,
+                Outcome { code: 500, message },
+                output,
+            );
+        }
+        let graphs = self
+            .jobs
+            .get(run.job)
+            .into_iter()
+            .flat_map(|job| job.graphs().rev());
+        let progress = Progress {
+            version: { graphs }
+                .find(|graph| graph.steps == spec.steps)
+                .map_or(0, |graph| graph.version),
+            states: vec![StepProgress::default(); spec.steps.len()],
+            steps: spec.steps.clone(),
+            input: run.params.as_ref().unwrap_or(&spec.params).clone(),
+            due_ms: run.due_ms,
+        };
+        if let Some(run) = self.run_mut(id) {
+            (run.state, run.progress) = (RunState::Running, Some(Box::new(progress)));
+        }
+        self.advance(id, output);
+        Ok(id)
+    }
+
+    /// Starts all steps that are ready, and ends the run if no step is active.
+    fn advance(&mut self, id: u64, output: &mut Output<Self>) {
+        loop {
+            let run = self.run(id).filter(|run| run.state.is_open());
+            let Some(progress) = run.and_then(|run| run.progress.as_ref()) else {
+                return;
+            };
+            let ready = progress.ready();
+            if ready.is_empty() {
+                if !progress.is_active() {
+                    let (state, outcome) = conclusion(progress);
+                    let _ = self.end(id, state, outcome, output);
+                }
+                return;
+            }
+            for (index, is_selected) in ready {
+                if is_selected {
+                    self.start_step(id, index, output);
+                } else if let Some(status) = self.step_mut(id, index) {
+                    status.state = StepState::NotSelected;
+                }
+            }
+        }
+    }
+
+    fn start_step(&mut self, id: u64, index: usize, output: &mut Output<Self>) -> Option<()> {
+        let (run, now_ms) = (self.run(id)?, self.head.now_ms);
+        let (workflow, progress) = (run.job, run.progress.as_ref()?);
+        let (step, params, due_ms) = (
+            progress.steps[index].clone(),
+            progress.params(index),
+            run.due_ms,
+        );
+        let mut status = progress.states[index].clone();
+        status.starts += 1;
+        (status.started_ms, status.ended_ms, status.result) = (Some(now_ms), None, String::new());
+        let job = step
+            .job
+            .as_ref()
+            .map(|name| self.job(name).filter(|job| !job.is_workflow()));
+        match (params, job) {
+            (Err(why), _) => status.finish(StepState::Failed, why.to_owned(), now_ms),
+            (Ok(params), None) => {
+                // An approval passes its parameters on as its result.
+                (status.state, status.result) =
+                    (StepState::AwaitingApproval, params.unwrap_or_default());
+                let message = format!("step {:?} is waiting for an approval", step.name);
+                self.alarm(workflow, ("APPROVAL", due_ms, Some(id)), &message, output);
+            }
+            (Ok(params), Some(Some(job))) if job.open < OPEN_MAX && !self.is_full() => {
+                let new = NewRun {
+                    params,
+                    request_id: Some(format!("step {index} of run {id}, start {}", status.starts)),
+                    step: Some(Box::new(StepOfRun {
+                        run: id,
+                        index,
+                        start: status.starts,
+                        retries: step.retries,
+                        retry_ms: step.retry_ms,
+                    })),
+                    ..NewRun::due(now_ms)
+                };
+                self.fire_step(job.id, new, &mut status, output);
+            }
+            _ => {
+                let job = step.job.unwrap_or_default();
+                let why = format!(
+                    "job {job:?} does not exist, is a workflow, or has too many unfinished runs"
+                );
+                status.finish(StepState::Failed, why, now_ms);
+            }
+        }
+        *self.step_mut(id, index)? = status;
+        Some(())
+    }
+
+    /// Creates the runs of a step. The shards that have succeeded in an earlier start do not run again.
+    fn fire_step(
+        &mut self,
+        job: i32,
+        mut new: NewRun,
+        status: &mut StepProgress,
+        output: &mut Output<Self>,
+    ) {
+        (status.state, status.job) = (StepState::Running, job);
+        if status.shard_results.is_empty() {
+            status.run = self.fire(job, &new, output);
+            status.shards = status
+                .run
+                .and_then(|run| self.run(run))
+                .map_or(0, |run| run.shards);
+            status.open = status.shards;
+            return;
+        }
+        for shard in (0..status.shards).filter(|shard| !status.shard_results.contains_key(shard)) {
+            new.shard = Some((shard, status.shards));
+            status.run = self.fire(job, &new, output);
+            status.open += 1;
+        }
+    }
+
+    /// Updates a workflow after one of its runs has ended. `retry` is the run's next attempt.
+    pub(super) fn step_run_ended(
+        &mut self,
+        run: &Run,
+        retry: Option<u64>,
+        output: &mut Output<Self>,
+    ) {
+        let now_ms = self.head.now_ms;
+        let Some(step) = &run.step else { return };
+        let Some(status) = self.step_mut(step.run, step.index) else {
+            return;
+        };
+        if retry.is_some() {
+            status.run = retry;
+            return;
+        }
+        status.record(run, now_ms);
+        self.advance(step.run, output);
+    }
+}
+
+/// Returns the state and the outcome of a run that has no active step.
+fn conclusion(progress: &Progress) -> (RunState, Outcome) {
+    let (state, code, message) =
+        match (0..progress.steps.len()).find(|index| progress.is_blocking(*index)) {
+            None => (RunState::Succeeded, 200, progress.result()),
+            Some(index) => {
+                let (name, why) = (&progress.steps[index].name, &progress.states[index].result);
+                (
+                    RunState::Failed,
+                    500,
+                    format!("step {name:?} has not succeeded: {why}"),
+                )
+            }
+        };
+    (state, Outcome::new(code, message))
+}

@@ -1,0 +1,234 @@
+//! The states of the steps in one run of a workflow, and the rules that select the next steps.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use diwan_admin::job::{StepCondition, StepState, WorkflowStep};
+use serde::{Deserialize, Serialize};
+
+use super::graph::positions;
+use super::template::{self, DUE, INPUT, Part};
+use crate::state::job::is_default;
+use crate::state::{Run, RunState};
+
+/// Maximum size of the parameters of a step.
+const PARAMS_BYTES_MAX: usize = 64 << 10;
+
+/// The progress of a workflow's run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The first version of the workflow that had these steps.
+    pub version: u32,
+    /// The steps. A later change of the workflow does not affect them.
+    pub steps: Arc<[WorkflowStep]>,
+    /// The progress of each step.
+    pub states: Vec<StepProgress>,
+    pub(super) input: String,
+    pub(super) due_ms: u64,
+}
+
+/// The progress of one step.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StepProgress {
+    /// The state of the step.
+    pub state: StepState,
+    /// The result, or the reason for the failure.
+    #[serde(skip_serializing_if = "is_default")]
+    pub result: String,
+    /// The last action of an operator.
+    #[serde(skip_serializing_if = "is_default")]
+    pub note: String,
+    /// The number of times that the step has started.
+    pub starts: u32,
+    /// The newest run of the step's job.
+    pub run: Option<u64>,
+    /// Time of the last start, in milliseconds since the Unix epoch.
+    pub started_ms: Option<u64>,
+    /// End time, in milliseconds since the Unix epoch.
+    pub ended_ms: Option<u64>,
+    /// The ID of the step's job.
+    pub(super) job: i32,
+    pub(super) shards: u32,
+    /// The number of shards whose last attempt has not finished.
+    pub(super) open: u32,
+    /// The results of the shards that have succeeded, until all have.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) shard_results: BTreeMap<u32, String>,
+    /// The state in which the step ends because of a shard that has not succeeded.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) failure: Option<StepState>,
+}
+
+impl StepProgress {
+    pub(super) fn finish(&mut self, state: StepState, result: String, now_ms: u64) {
+        (self.state, self.result, self.ended_ms) = (state, result, Some(now_ms));
+    }
+
+    /// Records the last attempt of a shard, and finishes the step after its last shard.
+    pub(super) fn record(&mut self, run: &Run, now_ms: u64) {
+        let message = run
+            .outcome
+            .as_ref()
+            .map(|outcome| outcome.message.clone())
+            .unwrap_or_default();
+        match run.state {
+            RunState::Succeeded => _ = self.shard_results.insert(run.shard, message),
+            RunState::Unknown => (self.failure, self.result) = (Some(StepState::Unknown), message),
+            _ if self.failure.is_none() => {
+                (self.failure, self.result) = (Some(StepState::Failed), message)
+            }
+            _ => {}
+        }
+        self.open -= 1;
+        if self.open > 0 {
+            return;
+        }
+        if let Some(state) = self.failure.take() {
+            (self.state, self.ended_ms) = (state, Some(now_ms));
+            return;
+        }
+        let mut results = Vec::from_iter(std::mem::take(&mut self.shard_results).into_values());
+        let result = match results.len() {
+            1 => results.swap_remove(0),
+            _ => serde_json::to_string(&results).unwrap_or_default(),
+        };
+        self.finish(StepState::Succeeded, result, now_ms);
+    }
+
+    fn has_passed(&self) -> bool {
+        matches!(self.state, StepState::Succeeded | StepState::Skipped)
+    }
+
+    fn satisfies(&self, when: &StepCondition) -> bool {
+        let has_state = if when.failed {
+            self.state == StepState::Failed
+        } else {
+            self.has_passed()
+        };
+        has_state
+            && when.equals.as_ref().is_none_or(|text| self.result == *text)
+            && when
+                .not_equals
+                .as_ref()
+                .is_none_or(|text| self.result != *text)
+            && when
+                .contains
+                .as_ref()
+                .is_none_or(|text| self.result.contains(text))
+    }
+}
+
+impl Progress {
+    /// Returns whether a step has failed in a way that no condition expects. The steps after it
+    /// then wait for an operator.
+    pub(super) fn is_blocking(&self, index: usize) -> bool {
+        let (name, status) = (&self.steps[index].name, &self.states[index]);
+        let mut conditions = self.steps.iter().filter_map(|step| step.when.as_ref());
+        match status.state {
+            StepState::Unknown => true,
+            StepState::Failed => {
+                !conditions.any(|when| when.step == *name && status.satisfies(when))
+            }
+            _ => false,
+        }
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        let is_active = |status: &StepProgress| {
+            matches!(
+                status.state,
+                StepState::Running | StepState::AwaitingApproval
+            )
+        };
+        self.states.iter().any(is_active)
+    }
+
+    /// Returns the waiting steps whose predecessors have finished, and whether each is selected.
+    pub(super) fn ready(&self) -> Vec<(usize, bool)> {
+        let positions = positions(&self.steps);
+        let is_settled = Vec::from_iter(self.states.iter().enumerate().map(|(index, status)| {
+            status.has_passed()
+                || status.state == StepState::NotSelected
+                || status.state == StepState::Failed && !self.is_blocking(index)
+        }));
+        let decide = |(index, step): (usize, &WorkflowStep)| {
+            let before = || step.after.iter().map(|name| (name, positions[&**name]));
+            if self.states[index].state != StepState::Waiting
+                || !before().all(|(_, other)| is_settled[other])
+            {
+                return None;
+            }
+            let permits = |(name, other): (&String, usize)| match &step.when {
+                Some(when) if when.step == *name => self.states[other].satisfies(when),
+                _ => self.states[other].state != StepState::Failed,
+            };
+            let has_run =
+                |(_, other): (_, usize)| self.states[other].state != StepState::NotSelected;
+            Some((
+                index,
+                before().all(permits) && (step.after.is_empty() || before().any(has_run)),
+            ))
+        };
+        self.steps.iter().enumerate().filter_map(decide).collect()
+    }
+
+    /// Returns the result of one step, or a JSON object with the results of several.
+    fn results(&self, names: &[&str]) -> String {
+        let positions = positions(&self.steps);
+        let status = |name: &str| &self.states[positions[name]];
+        if let [only] = names {
+            return status(only).result.clone();
+        }
+        let ran = names
+            .iter()
+            .filter(|name| status(name).state != StepState::NotSelected);
+        let results = BTreeMap::from_iter(ran.map(|name| (name, &status(name).result)));
+        serde_json::to_string(&results).unwrap_or_default()
+    }
+
+    /// Returns the result of the workflow, which is that of its last steps.
+    pub(super) fn result(&self) -> String {
+        let is_last = |step: &WorkflowStep| {
+            !self
+                .steps
+                .iter()
+                .any(|other| other.after.contains(&step.name))
+        };
+        let all = self.steps.iter().zip(&self.states);
+        let last = all.filter(|(step, status)| status.has_passed() && is_last(step));
+        match &last.map(|(step, _)| &*step.name).collect::<Vec<_>>()[..] {
+            [] => String::new(),
+            names => self.results(names),
+        }
+    }
+
+    /// Returns the parameters of a step. `None` selects those of its job.
+    ///
+    /// # Errors
+    /// The parameters are too large.
+    pub(super) fn params(&self, index: usize) -> Result<Option<String>, &'static str> {
+        let step = &self.steps[index];
+        let mut params = String::new();
+        match &step.params {
+            None if step.after.is_empty() => params.clone_from(&self.input),
+            None => params = self.results(&Vec::from_iter(step.after.iter().map(String::as_str))),
+            Some(text) => {
+                let (positions, due) = (positions(&self.steps), self.due_ms.to_string());
+                for part in template::parts(text) {
+                    params += match part {
+                        _ if params.len() > PARAMS_BYTES_MAX => break,
+                        Part::Text(text) => text,
+                        Part::Variable(INPUT) => &self.input,
+                        Part::Variable(DUE) => &due,
+                        Part::Variable(name) => &self.states[positions[name]].result,
+                    };
+                }
+            }
+        }
+        if params.len() > PARAMS_BYTES_MAX {
+            return Err("the step's parameters exceed 64 KiB");
+        }
+        Ok((step.params.is_some() || !params.is_empty()).then_some(params))
+    }
+}

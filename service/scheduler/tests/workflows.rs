@@ -1,0 +1,319 @@
+//! Tests of workflows in the state machine.
+
+use diwan_admin::job::StepState::*;
+use diwan_admin::job::{StepAction, StepState, WorkflowStep};
+use diwan_scheduler::state::{
+    Block, Command, CommandResult, ENDED_KEPT, Misfire, Outcome, Route, Run, RunState, Spec,
+    StepChange, check_graph,
+};
+use serde_json::{Value, json};
+
+use crate::snapshots::restored;
+use crate::world::World;
+
+fn steps(steps: Value) -> Vec<WorkflowStep> {
+    serde_json::from_value(steps).unwrap()
+}
+
+/// A world with the jobs `work` and `sharded`, and a run of a workflow.
+struct Flow {
+    world: World,
+    run: u64,
+}
+
+impl Flow {
+    fn start(definition: Value) -> Self {
+        let mut world = World::new(Misfire::DoNothing);
+        world.register("http://a/");
+        world.register("http://b/");
+        let work = Spec {
+            app: "bank".into(),
+            params: "own".into(),
+            ..Spec::default()
+        };
+        world.define("work", work.clone()).unwrap();
+        world
+            .define(
+                "sharded",
+                Spec {
+                    route: Route::ShardingBroadcast,
+                    ..work
+                },
+            )
+            .unwrap();
+        let steps = steps(definition);
+        check_graph(&steps).unwrap();
+        world
+            .define(
+                "flow",
+                Spec {
+                    steps: steps.into(),
+                    params: "in".into(),
+                    ..Spec::default()
+                },
+            )
+            .unwrap();
+        let run = world.trigger("flow");
+        world.apply(Command::Begin(run)).unwrap();
+        Self { world, run }
+    }
+
+    fn own(&self) -> &Run {
+        self.world.state.run(self.run).unwrap()
+    }
+
+    fn states(&self) -> Vec<StepState> {
+        self.own()
+            .progress
+            .as_ref()
+            .unwrap()
+            .states
+            .iter()
+            .map(|it| it.state)
+            .collect()
+    }
+
+    /// Ends the oldest unfinished run of a step, and returns the parameters that it had.
+    fn finish(&mut self, index: usize, code: i32, message: &str) -> Option<String> {
+        let open = self.world.state.open_step_runs(self.run);
+        let run = open
+            .iter()
+            .find(|run| run.step.as_ref().unwrap().index == index)
+            .unwrap();
+        self.world
+            .apply(Command::Result {
+                run: run.id,
+                outcome: Outcome::new(code, message.into()),
+            })
+            .unwrap();
+        run.params.clone()
+    }
+
+    fn act(&mut self, step: &str, action: StepAction) -> CommandResult {
+        let change = StepChange {
+            run: self.run,
+            step: step.into(),
+            action,
+            note: "by ann".into(),
+            result: "manual".into(),
+        };
+        self.world.apply(Command::ChangeStep(Box::new(change)))
+    }
+
+    fn outcome(&self) -> (RunState, &str) {
+        (
+            self.own().state,
+            self.own().outcome.as_ref().map_or("", |it| &it.message),
+        )
+    }
+}
+
+#[test]
+fn results_flow_through_branches_joins_and_approvals() {
+    let mut flow = Flow::start(json!([
+        { "name": "load", "job": "work" },
+        { "name": "book", "job": "sharded", "after": ["load"], "when": { "step": "load", "not_equals": "0" } },
+        { "name": "empty", "job": "work", "after": ["load"], "when": { "step": "load", "equals": "0" } },
+        { "name": "notify", "job": "work", "after": ["empty"] },
+        { "name": "audit", "job": "work", "after": ["load"], "params": "${input}/${load}/$${x}" },
+        { "name": "sign", "approval": true, "after": ["book", "notify", "audit"] },
+        { "name": "close", "job": "work", "after": ["sign"] },
+    ]));
+    assert_eq!(flow.finish(0, 200, "7").unwrap(), "in");
+    assert_eq!(
+        flow.states(),
+        [
+            Succeeded,
+            Running,
+            NotSelected,
+            NotSelected,
+            Running,
+            Waiting,
+            Waiting
+        ]
+    );
+    assert_eq!(flow.finish(4, 200, "ok").unwrap(), "in/7/${x}");
+    assert_eq!(
+        [flow.finish(1, 200, "3"), flow.finish(1, 200, "4")].map(Option::unwrap),
+        ["7", "7"]
+    );
+    assert_eq!(flow.states()[5..], [AwaitingApproval, Waiting]);
+    flow.world.state = restored(&flow.world.state, |snapshot| snapshot).0;
+    flow.act("sign", StepAction::Approve).unwrap();
+    assert!(flow.act("sign", StepAction::Approve).is_err());
+    assert_eq!(
+        flow.finish(6, 200, "closed").unwrap(),
+        r#"{"audit":"ok","book":"[\"3\",\"4\"]"}"#
+    );
+    assert_eq!(flow.outcome(), (RunState::Succeeded, "closed"));
+    assert_eq!(flow.world.state.open(), 0);
+}
+
+#[test]
+fn a_failed_run_outlasts_the_history_and_repeats_only_its_failed_shard() {
+    let mut flow = Flow::start(json!([
+        { "name": "book", "job": "sharded", "retries": 1 },
+        { "name": "close", "job": "work", "after": ["book"] },
+    ]));
+    for (code, message) in [(200, "a"), (500, "first"), (500, "second")] {
+        flow.finish(0, code, message);
+    }
+    assert_eq!(
+        flow.outcome(),
+        (RunState::Failed, r#"step "book" has not succeeded: second"#)
+    );
+    for _ in 0..=ENDED_KEPT {
+        let run = flow.world.trigger("work");
+        flow.world.succeed(run);
+    }
+    flow.world.apply(Command::ResumeRun(flow.run)).unwrap();
+    let open = flow.world.state.open_step_runs(flow.run);
+    assert_eq!(
+        open.iter()
+            .map(|run| (run.shard, run.shards))
+            .collect::<Vec<_>>(),
+        [(1, 2)]
+    );
+    flow.finish(0, 200, "b");
+    assert_eq!(flow.finish(1, 500, "no").unwrap(), r#"["a","b"]"#);
+    flow.act("close", StepAction::Skip).unwrap();
+    assert_eq!(flow.outcome(), (RunState::Succeeded, "manual"));
+    assert!(flow.act("close", StepAction::Retry).is_err());
+}
+
+#[test]
+fn a_condition_handles_a_failure_but_never_a_lost_result() {
+    let definition = json!([
+        { "name": "pay", "job": "work" },
+        { "name": "ship", "job": "work", "after": ["pay"] },
+        { "name": "refund", "job": "work", "after": ["pay"], "when": { "step": "pay", "failed": true } },
+    ]);
+    let mut flow = Flow::start(definition.clone());
+    flow.finish(0, 500, "declined");
+    assert_eq!(flow.states(), [Failed, NotSelected, Running]);
+    assert!(flow.act("pay", StepAction::Retry).is_err());
+    assert_eq!(flow.finish(2, 200, "").unwrap(), "declined");
+    assert_eq!(flow.own().state, RunState::Succeeded);
+
+    let mut flow = Flow::start(definition);
+    flow.world
+        .apply(Command::Lost {
+            run: flow.run + 1,
+            outcome: Outcome::new(500, String::new()),
+        })
+        .unwrap();
+    flow.world.succeed(flow.run + 1);
+    assert_eq!(
+        (flow.states(), flow.own().state),
+        (vec![Unknown, Waiting, Waiting], RunState::Failed)
+    );
+}
+
+#[test]
+fn a_run_keeps_its_version_and_only_an_operator_can_end_it() {
+    let mut flow = Flow::start(
+        json!([{ "name": "a", "job": "work" }, { "name": "b", "job": "work", "after": ["a"] }]),
+    );
+    let other = Spec {
+        steps: steps(json!([{ "name": "c", "job": "work" }])).into(),
+        block: Block::DiscardLater,
+        ..Spec::default()
+    };
+    flow.world.define("flow", other).unwrap();
+    let later = flow.world.trigger("flow");
+    flow.world.apply(Command::Begin(later)).unwrap();
+    assert_eq!(
+        flow.world.state.run(later).unwrap().state,
+        RunState::Skipped
+    );
+    assert!(flow.world.apply(Command::Begin(flow.run)).is_err());
+    assert!(
+        flow.world
+            .apply(Command::Result {
+                run: flow.run,
+                outcome: Outcome::new(200, String::new())
+            })
+            .is_err()
+    );
+
+    flow.world.apply(Command::KillRun(flow.run)).unwrap();
+    assert_eq!(
+        (flow.states(), flow.own().state, flow.world.state.open()),
+        (vec![Failed, Waiting], RunState::Killed, 0)
+    );
+    flow.world.apply(Command::ResumeRun(flow.run)).unwrap();
+    flow.finish(0, 200, "");
+    // Without a result, the next job gets its own parameters.
+    assert_eq!(flow.finish(1, 200, ""), None);
+    assert_eq!(
+        (
+            flow.own().state,
+            flow.own().progress.as_ref().unwrap().version
+        ),
+        (RunState::Succeeded, 1)
+    );
+}
+
+#[test]
+fn an_invalid_definition_names_its_step() {
+    let step = |name: &str, after: &[&str]| json!({ "name": name, "job": "work", "after": after });
+    for (definition, expected) in [
+        (
+            json!([
+                step("a", &[]),
+                step("b", &["a", "d"]),
+                step("c", &["b"]),
+                step("d", &["c"])
+            ]),
+            "cycle: b -> c -> d -> b",
+        ),
+        (json!([step("a", &["a"])]), "cycle: a -> a"),
+        (
+            json!([step("a", &["x"])]),
+            "steps[0] (a): after: there is no step x",
+        ),
+        (
+            json!([step("a", &[]), step("a", &[])]),
+            "steps[0] (a): name: a later step",
+        ),
+        (json!([{ "name": "a" }]), "exactly one of"),
+        (
+            json!([step("a", &[]), { "name": "b", "job": "work", "params": "${a}" }]),
+            "steps[1] (b): params: a is not an earlier",
+        ),
+        (
+            json!([step("a", &[]), { "name": "b", "job": "work", "when": { "step": "a" } }]),
+            "when.step",
+        ),
+        (
+            (0..10_000).map(|it| step(&it.to_string(), &[])).collect(),
+            "at most 500 steps, and this one has 10000",
+        ),
+    ] {
+        let error = check_graph(&steps(definition)).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+
+    let mut world = Flow::start(json!([step("a", &[])])).world;
+    let running = |job: &str| Spec {
+        steps: steps(json!([{ "name": "s", "job": job }])).into(),
+        ..Spec::default()
+    };
+    for job in ["missing", "flow"] {
+        assert!(
+            world
+                .define("outer", running(job))
+                .unwrap_err()
+                .to_string()
+                .starts_with("step \"s\": job")
+        );
+    }
+    let error = world.define(
+        "work",
+        Spec {
+            children: vec!["flow".into()],
+            ..Spec::default()
+        },
+    );
+    assert!(error.unwrap_err().to_string().contains("cycle"));
+}

@@ -1,0 +1,441 @@
+//! Converts the rows of XXL-JOB 2.1 and later to Diwan's jobs and executor groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use diwan_admin::job::{ExecutorGroup, ImportedJob, JobImport, JobSchedule, JobScript, JobSpec};
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use serde::de::DeserializeOwned;
+
+use crate::{Database, ImportError, Row, Table};
+
+/// A job's name has at most 255 bytes, and a duplicate needs space for its ID.
+const NAME_BYTES_MAX: usize = 240;
+
+/// Derives a job's name from its `jobDesc`. Returns `None` if that cannot be part of a URL's path.
+pub fn job_name(description: &str) -> Option<String> {
+    let name = description.replace(char::is_control, " ");
+    let name = name[..name.floor_char_boundary(NAME_BYTES_MAX)].trim();
+    (!matches!(name, "" | "." | "..")).then(|| name.to_owned())
+}
+
+/// Splits one of XXL-JOB's comma-separated lists, and removes empty and repeated items.
+pub fn split_list(list: &str) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let items = list.split(',').map(str::trim);
+    let items = items.filter(|item| !item.is_empty() && seen.insert(*item));
+    items.map(str::to_owned).collect()
+}
+
+/// Returns the first seven fields of a cron expression. XXL-JOB 2.x ignores any further ones.
+pub fn cron_fields(expression: &str) -> String {
+    match expression.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+        ref fields @ [_, _, _, _, _, _, _, _, ..] => fields[..7].join(" "),
+        _ => expression.to_owned(),
+    }
+}
+
+/// A row with the name of its table, for error messages.
+#[derive(Clone, Copy)]
+struct Columns<'a>(Table, &'a Row);
+
+impl<'a> Columns<'a> {
+    fn text(self, column: &str) -> &'a str {
+        self.1.get(column).map_or("", String::as_str)
+    }
+
+    /// Returns a column that a later release has renamed.
+    fn either(self, old: &str, new: &str) -> &'a str {
+        self.1.get(old).map_or(self.text(new), String::as_str)
+    }
+
+    fn error(self, why: impl ToString) -> ImportError {
+        let row = format!("{}, id {:.20}", self.0.name(), self.text("id"));
+        ImportError::Row(row, why.to_string())
+    }
+
+    /// Returns a number. XXL-JOB treats a negative timeout or retry count like zero.
+    fn number(self, column: &str) -> Result<u64, ImportError> {
+        match self.text(column).trim() {
+            "" => Ok(0),
+            text => match text.parse::<i64>() {
+                Ok(number) => Ok(number.max(0).unsigned_abs()),
+                Err(_) => Err(self.error(format!("{column}: {text:.40} is not a number"))),
+            },
+        }
+    }
+
+    fn id(self, column: &str) -> Result<i32, ImportError> {
+        let id = i32::try_from(self.number(column)?)
+            .ok()
+            .filter(|id| *id > 0);
+        id.ok_or_else(|| self.error(format!("{column}: must be a positive 32-bit number")))
+    }
+
+    fn keyword<T: DeserializeOwned + Default>(self, column: &str) -> Result<T, ImportError> {
+        match self.text(column) {
+            "" => Ok(T::default()),
+            name => serde_json::from_value(name.into())
+                .map_err(|error| self.error(format!("{column}: {error}"))),
+        }
+    }
+
+    fn time(self, column: &str, zone: &TimeZone) -> Option<u64> {
+        let time = zone.to_timestamp(self.text(column).parse::<DateTime>().ok()?);
+        u64::try_from(time.ok()?.as_millisecond()).ok()
+    }
+}
+
+struct Conversion<'a> {
+    zone_name: &'a str,
+    zone: TimeZone,
+    /// The application of each of XXL-JOB's groups.
+    apps: BTreeMap<i32, String>,
+    import: JobImport,
+}
+
+impl Database {
+    /// Converts the database. `zone` is the time zone in which XXL-JOB ran.
+    ///
+    /// # Errors
+    /// The zone is unknown, a table is missing, or a row has a value that XXL-JOB does not write.
+    pub fn import(&self, zone: &str) -> Result<JobImport, ImportError> {
+        let mut conversion = Conversion {
+            zone_name: zone,
+            zone: TimeZone::get(zone).map_err(|_| ImportError::Zone(zone.to_owned()))?,
+            apps: BTreeMap::new(),
+            import: JobImport::default(),
+        };
+        let (groups, jobs) = (self.by_id(Table::Groups)?, self.by_id(Table::Jobs)?);
+        if jobs.is_empty() {
+            return Err(ImportError::NoJobs);
+        }
+        if groups.is_empty() {
+            return Err(ImportError::NoGroups);
+        }
+        conversion.groups(&groups)?;
+        let mut names = BTreeSet::new();
+        for (id, row) in &jobs {
+            conversion.job(*id, *row, &mut names)?;
+        }
+        conversion.children(&jobs);
+        for row in self.rows.get(&Table::Users).into_iter().flatten() {
+            conversion.user(Columns(Table::Users, row));
+        }
+        for table in &self.unread {
+            let what = match table {
+                Table::Runs => "The history of runs",
+                _ => "The history of scripts, with its remarks,",
+            };
+            conversion.note(format!("{what} is left out ({}).", table.name()));
+        }
+        Ok(conversion.import)
+    }
+
+    fn by_id(&self, table: Table) -> Result<BTreeMap<i32, Columns<'_>>, ImportError> {
+        let mut rows = BTreeMap::new();
+        for row in self.rows.get(&table).into_iter().flatten() {
+            let row = Columns(table, row);
+            // A script may leave the ID to `AUTO_INCREMENT`.
+            let next = rows
+                .last_key_value()
+                .map_or(1, |(last, _)| i32::saturating_add(*last, 1));
+            let id = if row.1.contains_key("id") {
+                row.id("id")?
+            } else {
+                next
+            };
+            if rows.insert(id, row).is_some() {
+                return Err(row.error("the ID appears twice; dump only one database"));
+            }
+        }
+        Ok(rows)
+    }
+}
+
+impl Conversion<'_> {
+    fn note(&mut self, note: String) {
+        self.import.notes.push(note);
+    }
+
+    /// Converts the groups. Diwan has one for each application, and XXL-JOB can have several.
+    fn groups(&mut self, rows: &BTreeMap<i32, Columns<'_>>) -> Result<(), ImportError> {
+        let mut groups = Vec::new();
+        for (id, row) in rows {
+            let is_static = row.number("address_type")? != 0;
+            groups.push(ExecutorGroup {
+                id: *id,
+                app: row.text("app_name").trim().to_owned(),
+                title: row.either("title", "name").to_owned(),
+                // For other groups, the column only caches the registrations.
+                addresses: split_list(if is_static {
+                    row.text("address_list")
+                } else {
+                    ""
+                }),
+            });
+            if !row.text("access_token").is_empty() {
+                self.note(format!(
+                    "Group {id}: its access token is left out. All executors use job.access_token."
+                ));
+            }
+        }
+        // Executors register under the application's name, so a group that relies on that keeps it.
+        groups.sort_by_key(|group| !group.addresses.is_empty());
+        let mut owners = BTreeMap::new();
+        for mut group in groups {
+            let (id, owner) = (
+                group.id,
+                *owners.entry(group.app.clone()).or_insert(group.id),
+            );
+            if owner != id && group.addresses.is_empty() {
+                self.note(format!("Group {id} is left out. Its jobs join group {owner}, which has the same executors."));
+                self.apps.insert(id, group.app);
+                continue;
+            }
+            if owner != id {
+                group.app = format!("{}-{id}", group.app);
+                self.note(format!(
+                    "Group {id} is renamed to {}, because group {owner} has the same appname.",
+                    group.app
+                ));
+            }
+            self.apps.insert(id, group.app.clone());
+            self.import.groups.push(group);
+        }
+        Ok(())
+    }
+
+    fn schedule(
+        &mut self,
+        id: i32,
+        row: Columns<'_>,
+        is_stopped: bool,
+    ) -> Result<JobSchedule, ImportError> {
+        // Up to 2.2, every job has a cron expression.
+        let value = row.either("job_cron", "schedule_conf").trim();
+        let period_ms = value
+            .parse::<u32>()
+            .ok()
+            .map(|seconds| u64::from(seconds) * 1_000);
+        let mut schedule = JobSchedule::default();
+        match (row.text("schedule_type"), period_ms) {
+            ("NONE", _) => {}
+            ("" | "CRON", _) if value.is_empty() => {}
+            ("" | "CRON", _) => {
+                schedule.cron = Some(cron_fields(value));
+                schedule.zone = Some(self.zone_name.to_owned());
+            }
+            ("FIX_RATE", Some(_)) => schedule.every_ms = period_ms,
+            ("FIX_DELAY", Some(_)) => schedule.delay_ms = period_ms,
+            (kind, _) if is_stopped => self.note(format!(
+                "Job {id}: its invalid schedule {kind} {value:?} is left out."
+            )),
+            (kind, _) => return Err(row.error(format!("invalid schedule {kind} {value:?}"))),
+        }
+        Ok(schedule)
+    }
+
+    fn job(
+        &mut self,
+        id: i32,
+        row: Columns<'_>,
+        names: &mut BTreeSet<String>,
+    ) -> Result<(), ImportError> {
+        let description = row.either("job_desc", "name");
+        let group = row.id("job_group").unwrap_or_default();
+        let Some(app) = self.apps.get(&group).cloned() else {
+            self.note(format!(
+                "Job {id} ({description}) is left out, because its group {group} does not exist."
+            ));
+            return Ok(());
+        };
+        let mut name = job_name(description).unwrap_or_else(|| format!("job {id}"));
+        while !names.insert(name.clone()) {
+            name = format!("{name} ({id})");
+        }
+        let paused = row.number("trigger_status")? == 0;
+        let script = match row.text("glue_type") {
+            "" | "BEAN" => None,
+            kind => Some(JobScript {
+                kind: kind.to_owned(),
+                source: row.text("glue_source").to_owned(),
+            }),
+        };
+        let spec = JobSpec {
+            app,
+            handler: row.text("executor_handler").to_owned(),
+            params: row.text("executor_param").to_owned(),
+            schedule: self.schedule(id, row, paused)?,
+            misfire: row.keyword("misfire_strategy")?,
+            route: row.keyword("executor_route_strategy")?,
+            block: row.keyword("executor_block_strategy")?,
+            timeout_ms: row.number("executor_timeout")?.saturating_mul(1_000),
+            retries: u32::try_from(row.number("executor_fail_retry_count")?).unwrap_or(u32::MAX),
+            alarm_emails: split_list(row.text("alarm_email")),
+            script,
+            description: if description == name { "" } else { description }.to_owned(),
+            author: row.text("author").to_owned(),
+            ..JobSpec::default()
+        };
+        let next_ms = row.number("trigger_next_time")?;
+        self.import.jobs.push(ImportedJob {
+            name,
+            id,
+            paused,
+            created: row.time("add_time", &self.zone),
+            script_changed: spec
+                .script
+                .as_ref()
+                .and(row.time("glue_updatetime", &self.zone)),
+            phase: spec.schedule.every_ms.map(|_| next_ms).filter(|ms| *ms > 0),
+            spec,
+        });
+        Ok(())
+    }
+
+    /// Adds the child jobs, except for those that do not exist or would form a cycle.
+    fn children(&mut self, rows: &BTreeMap<i32, Columns<'_>>) {
+        let jobs = self.import.jobs.iter();
+        let names: BTreeMap<i32, String> = jobs.map(|job| (job.id, job.name.clone())).collect();
+        let mut edges = BTreeMap::<i32, Vec<i32>>::new();
+        for job in &mut self.import.jobs {
+            for child in split_list(rows[&job.id].text("child_jobid")) {
+                let why = match child.parse().ok().and_then(|id| names.get_key_value(&id)) {
+                    None => "it does not exist",
+                    Some((id, _)) if reaches(&edges, *id, job.id) => "it would form a cycle",
+                    Some((id, name)) => {
+                        edges.entry(job.id).or_default().push(*id);
+                        job.spec.children.push(name.clone());
+                        continue;
+                    }
+                };
+                let note = format!(
+                    "Job {}: its child {child} is left out, because {why}.",
+                    job.id
+                );
+                self.import.notes.push(note);
+            }
+        }
+    }
+
+    /// Reports a user. The passwords are unsalted hashes, which Diwan does not accept.
+    fn user(&mut self, row: Columns<'_>) {
+        let groups = split_list(row.text("permission"));
+        let apps = groups
+            .iter()
+            .filter_map(|id| self.apps.get(&id.parse().ok()?));
+        let grants = Vec::from_iter(apps.map(|app| format!("@jobs/{app}")));
+        let rights = match row.text("role") {
+            "1" => "the role operator".to_owned(),
+            _ if grants.is_empty() => "no permissions".to_owned(),
+            _ => format!("write access to {}", grants.join(", ")),
+        };
+        let name = row.text("username");
+        self.note(format!(
+            "User {name} is left out. The equivalent user has {rights}."
+        ));
+    }
+}
+
+fn reaches(edges: &BTreeMap<i32, Vec<i32>>, from: i32, to: i32) -> bool {
+    let (mut open, mut seen) = (vec![from], BTreeSet::new());
+    while let Some(id) = open.pop() {
+        if id == to {
+            return true;
+        }
+        open.extend(
+            edges
+                .get(&id)
+                .filter(|_| seen.insert(id))
+                .into_iter()
+                .flatten(),
+        );
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::fuzz::DUMP;
+
+    fn import(dump: &str) -> Result<JobImport, ImportError> {
+        Database::from_dump(dump.as_bytes())?.import("Asia/Shanghai")
+    }
+
+    #[test]
+    fn jobs_keep_their_ids_and_omissions_are_named() {
+        let import = import(DUMP).unwrap();
+        assert_eq!(
+            json!(import.groups),
+            json!([
+                { "id": 2, "app": "bank", "title": "Bank", "addresses": [] },
+                { "id": 1, "app": "bank-1", "title": "Fixed", "addresses": ["http://a:1/", "http://b:1/"] },
+            ])
+        );
+        let [interest, poll] = &import.jobs[..] else {
+            panic!("{:?}", import.jobs)
+        };
+        assert_eq!(
+            (interest.id, &*interest.name, interest.paused),
+            (7, "Interest", false)
+        );
+        assert_eq!(
+            interest.spec.schedule.cron.as_deref(),
+            Some("0 0 2 * * ? *")
+        );
+        assert_eq!(interest.spec.children, ["Interest (8)"]);
+        assert_eq!(interest.spec.alarm_emails, ["a@x.test", "b@x.test"]);
+        assert_eq!(
+            (&*interest.spec.app, interest.spec.timeout_ms),
+            ("bank", 30_000)
+        );
+        assert_eq!(
+            (&*poll.spec.app, &*poll.spec.description, poll.paused),
+            ("bank-1", "Interest", true)
+        );
+        assert_eq!(
+            (poll.spec.schedule.every_ms, poll.phase),
+            (Some(5_000), Some(1_700_000_002_000))
+        );
+        assert_eq!(poll.script_changed, Some(1_609_430_400_000));
+        assert_eq!(
+            import.notes,
+            [
+                "Group 3 is left out. Its jobs join group 2, which has the same executors.",
+                "Group 1 is renamed to bank-1, because group 2 has the same appname.",
+                "Job 9 (Orphan) is left out, because its group 5 does not exist.",
+                "Job 7: its child 9 is left out, because it does not exist.",
+                "Job 8: its child 7 is left out, because it would form a cycle.",
+                "User ann is left out. The equivalent user has write access to @jobs/bank.",
+                "The history of runs is left out (xxl_job_log).",
+            ]
+        );
+    }
+
+    #[test]
+    fn the_columns_of_old_and_future_releases_are_read() {
+        let group = "INSERT INTO xxl_job_group (id, app_name) VALUES (1, 'a');";
+        for job in [
+            "(job_group, job_desc, job_cron) VALUES (1, 'x', '0 0 2 * * ?')",
+            "(job_group, name, schedule_type, schedule_conf) VALUES (1, 'x', 'CRON', '0 0 2 * * ?')",
+        ] {
+            let import = import(&format!("{group} INSERT INTO xxl_job_info {job};")).unwrap();
+            let job = &import.jobs[0];
+            assert_eq!(
+                (job.id, &*job.name, job.spec.schedule.cron.as_deref()),
+                (1, "x", Some("0 0 2 * * ?"))
+            );
+        }
+        let error = import(&DUMP.replace("'ROUND'", "'BEST'"))
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.starts_with("xxl_job_info, id 7: executor_route_strategy: unknown variant"),
+            "{error}"
+        );
+    }
+}
