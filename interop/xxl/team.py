@@ -74,8 +74,9 @@ def every_kind_of_dump_equals_the_database():
     assert [job["id"] for job in expected["jobs"]] == list(range(1001, 1008)), expected
     for part in ["4040", "expired", "User ann", "@jobs/java2", "xxl_job_log"]:
         assert any(part in note for note in expected["notes"]), (part, expected["notes"])
-    options = ["--compact", "--skip-extended-insert", "--complete-insert", "--skip-quote-names", "--compatible=ansi"]
+    options = ["--compact", "--skip-extended-insert", "--complete-insert", "--skip-quote-names"]
     dumps = [dump(option) for option in [*options, "--databases", "--replace", "--insert-ignore"]]
+    dumps.append(dump("--compatible=ansi", "--default-character-set=utf8mb4"))
     for one in [*dumps, b"\xef\xbb\xbf" + dump().replace(b"\n", b"\r\n")]:
         assert json.loads(migrate(one, "--dry-run", "--json")) == expected, one
         jobs = json.loads(diwan("job", "import", DIRECTORY / "dump.sql", "--dry-run"))

@@ -41,7 +41,7 @@ fn classify(statement: &[u8]) -> Option<(Verb, Table)> {
     let head = head
         .split('(')
         .next()?
-        .replace('`', " ")
+        .replace(['`', '"'], " ")
         .replace(" . ", ".");
     let mut words = head.split_whitespace();
     let verb = match words.next()? {
@@ -259,6 +259,7 @@ mod tests {
             r"INSERT INTO `xxl_job_info` VALUES (1,'it\'s; -- a\nb',NULL),(-2,'对账',now());",
             "insert into xxl_job.XXL_JOB_INFO (job_desc, `ID`) values ('it''s; -- a\nb', 1); # (\n\
              REPLACE INTO `xxl_job`.`xxl_job_info`(`id`, job_desc) VALUES (-2, _utf8mb4'对账') /* ' */;",
+            r#"INSERT INTO "xxl_job_info" ("id", "job_desc") VALUES (1,'it\'s; -- a\nb'),(-2,'对账');"#,
             "/*!40000 ALTER TABLE `xxl_job_info` DISABLE KEYS */;\r\nINSERT INTO `xxl_job`.xxl_job_info VALUES\r\n\
              (1, \"it's; -- a\\nb\", DEFAULT), -- first\r\n(-2, 0xE5AFB9E8B4A6, CURRENT_TIMESTAMP);\r\n",
         ] {

@@ -18,6 +18,8 @@ use crate::state::{Block, Trigger};
 
 /// XXL-JOB 3.5 rejects a request without the executor's application in this header.
 const APP: HeaderName = HeaderName::from_static("xxl-job-appname");
+/// The number of headers in the request for a run. Reserving them avoids two reallocations.
+const HEADERS: usize = 10;
 /// The cache of executors is emptied at this size.
 const PEERS_MAX: usize = 10_000;
 /// Maximum size of a response with a page of a run's log, which is larger than other responses.
@@ -78,7 +80,15 @@ pub(super) struct Callee<'a> {
 
 /// Returns the W3C `traceparent` header for a run, so that all its work is in one trace.
 pub fn traceparent(job: u64, run: u64) -> String {
-    format!("00-{}-{run:016x}-01", trace_id(job, run))
+    // `format!` writes the leading zeros one at a time, which is measurable for each run.
+    let mut header = String::with_capacity(55);
+    for (prefix, number) in [("00-", job), ("", run), ("-", run)] {
+        let digit =
+            |index: u32| char::from(b"0123456789abcdef"[(number >> (4 * index)) as usize & 15]);
+        header.push_str(prefix);
+        header.extend((0..16).rev().map(digit));
+    }
+    header + "-01"
 }
 
 /// Returns the ID of a run's trace.
@@ -170,6 +180,13 @@ impl Callee<'_> {
         let (mut protocol, mut changes) = (*known(), 0);
         loop {
             let (status, body) = self.exchange(protocol, method, run, body).await?;
+            if run.is_some() && protocol != Protocol::Hessian && is_success(&body) {
+                return Ok(Reply {
+                    code: 200,
+                    message: String::new(),
+                    content: Value::Null,
+                });
+            }
             let json = serde_json::from_slice::<Value>(&body).ok();
             let hessian = json.is_none().then(|| rpc::read_response(&body)).flatten();
             let reply = hessian.as_ref().or(json.as_ref()).and_then(reply);
@@ -225,6 +242,9 @@ impl Callee<'_> {
             _ => (method, to_json(body)),
         };
         let mut request = Request::post([&endpoint.path, path].join("/"));
+        if let Some(headers) = request.headers_mut() {
+            headers.reserve(HEADERS);
+        }
         request = request.header(const { HeaderName::from_static(TOKEN) }, token);
         if let Ok(app) = HeaderValue::from_str(self.app) {
             request = request.header(APP, app);
@@ -338,6 +358,15 @@ impl Callee<'_> {
         )
         .await
     }
+}
+
+/// Returns whether a response has the code 200. Unlike [`reply`], it allocates nothing.
+fn is_success(body: &[u8]) -> bool {
+    #[derive(serde::Deserialize)]
+    struct Code {
+        code: i64,
+    }
+    body.starts_with(b"{") && serde_json::from_slice(body).is_ok_and(|Code { code }| code == 200)
 }
 
 fn to_json(body: &impl Serialize) -> Vec<u8> {

@@ -23,7 +23,7 @@ use crate::state::{Command, Scheduler};
 
 /// Header that carries the access token, in both directions.
 pub const TOKEN: &str = "xxl-job-access-token";
-/// The same header in XXL-JOB 2.1.1 and 2.1.2.
+/// Name of the token header in XXL-JOB 2.1.1 and 2.1.2.
 const TOKEN_OF_2_1: &str = "xxl-rpc-access-token";
 /// Timeout for committing an executor's request. The Python executor waits 10 s and reports a
 /// failure if it is rejected. The Java executor times out after 3 s and retries.

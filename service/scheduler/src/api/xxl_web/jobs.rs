@@ -165,7 +165,7 @@ fn schedule(call: &Call, current: &Schedule) -> Result<Schedule, ApiError> {
     })
 }
 
-/// Returns `current` with the fields of the form. As in XXL-JOB, a missing field clears a text.
+/// Returns `current` with the fields of the form. As in XXL-JOB, a missing text field is cleared.
 async fn read_spec(call: &Call, current: Spec) -> Result<Spec, ApiError> {
     let form = &call.form;
     let app = call.group(form.required("jobGroup")?).await?.app;
