@@ -69,7 +69,7 @@ impl Client {
         }
     }
 
-    fn ask(&mut self, message: &Message) -> Message {
+    pub fn ask(&mut self, message: &Message) -> Message {
         let id = self.next;
         self.next += 1;
         self.send(Kind::Request, id, message);

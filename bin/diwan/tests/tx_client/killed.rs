@@ -122,6 +122,31 @@ async fn every_node_says_what_is_so_or_that_it_may_not_be() {
     assert!(xids.iter().all(|xid| listed.contains(&**xid)), "{listed}");
 }
 
+/// A follower keeps forwarding to a dead leader until the election. Such a request was not sent, so
+/// the follower must retry it.
+#[tokio::test]
+async fn a_begin_on_a_follower_waits_for_the_next_leader() {
+    let mut world = start_many(3);
+    let leader = world.leader().admin.clone();
+    let nodes = std::iter::once(&world.node).chain(&world.others);
+    let follower = nodes
+        .zip(&world.listen)
+        .find(|(node, _)| node.admin != leader);
+    let mut client = Client::connect(follower.unwrap().1);
+    client.begin("before");
+    world.leader().kill();
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    let answer = client.ask(&Message::GlobalBegin {
+        timeout_ms: 60_000,
+        name: "after".into(),
+    });
+    // On a slow host the connection may still be closing. The outcome is then rightly unknown.
+    assert!(
+        !format!("{answer:?}").contains("not connected"),
+        "{answer:?}"
+    );
+}
+
 /// Seata's clients check only the status in the response, and would treat an error response as a
 /// success.
 #[tokio::test]

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_seata::{BranchEnd, BranchType, ExceptionCode, GlobalStatus, Message as Spoken};
-use diwan_service_host::{AttemptError, Barrier, Batch, Batcher, Leader, Proposer, Service as _};
+use diwan_service_host::{
+    AttemptError, Barrier, Batch, Batcher, CallError, Leader, Proposer, Service as _,
+};
 use prost::Message;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
@@ -268,6 +270,8 @@ impl RequestQueue {
                 Ok(content) => {
                     PeerResponse::decode(&content[..]).map_err(|error| error.to_string())
                 }
+                // The leader has not received the request, so even a begin can be retried.
+                Err(CallError::NotSent(why)) => return queue.later(question, request, &why),
                 Err(error) => Err(error.to_string()),
             };
             match answered {
