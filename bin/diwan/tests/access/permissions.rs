@@ -179,6 +179,7 @@ fn concrete_path(pattern: &str) -> String {
     let segments = pattern.split('/').map(|segment| match segment {
         "{namespace}" => "prod",
         "{*route}" => "labels",
+        "{what}" if pattern == "/api/{what}" => "registry",
         "{application}" if !pattern.starts_with("/config/") => "prod",
         _ if segment.starts_with('{') => "x",
         _ => segment,
@@ -199,6 +200,17 @@ fn concrete_path(pattern: &str) -> String {
 }
 
 async fn send_http(client: &Client, method: &str, path: &str, mut headers: Headers) -> Response {
+    // The executors of XXL-JOB 2.1.0 send their token in the body.
+    if path.starts_with("/xxl-job-admin/api?") {
+        let token = headers
+            .iter()
+            .find(|(name, _)| *name == "xxl-job-access-token");
+        let token = token.map_or("", |(_, token)| token);
+        let body = diwan_xxl::rpc::write_request("kill", &json!({}), token, 0);
+        return client
+            .send(&format!("{method} {path}"), &headers, body)
+            .await;
+    }
     let (content_type, body) = match path.split('?').next().unwrap() {
         "/login" => (
             "application/x-www-form-urlencoded",
@@ -284,6 +296,32 @@ async fn http_routes_accept_exactly_the_listed_callers() {
         }
     }
     fixture.finish();
+}
+
+#[tokio::test]
+async fn the_routes_of_xxl_job_need_a_login() {
+    let fixture = Fixture::start().await;
+    let client = fixture.node.connect("job.listen").await;
+    let source = super::table::read("service/scheduler/src/api/xxl_web/mod.rs");
+    let routes = BTreeSet::from_iter(source.split('"').filter(|text| text.starts_with("/job")));
+    assert!(routes.len() >= 23, "{routes:?}");
+    for route in routes {
+        for request in
+            ["GET ", "POST ", "POST /xxl-job-admin"].map(|start| format!("{start}{route}"))
+        {
+            for caller in HTTP_CALLERS {
+                let response = client
+                    .send(&request, &fixture.credentials(caller, route), "")
+                    .await;
+                let is_known = accepted("login", &[]).contains(caller);
+                assert_eq!(
+                    response.status,
+                    if is_known { 200 } else { 302 },
+                    "{caller}: {request}"
+                );
+            }
+        }
+    }
 }
 
 #[test]

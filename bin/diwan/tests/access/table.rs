@@ -100,6 +100,8 @@ fn every_http_route_in_the_source_is_in_the_table() {
     }
     // The admin port of `diwan db` is not a port of a node.
     files.retain(|(file, _)| !file.ends_with("proxy/db/src/admin.rs"));
+    // `the_routes_of_xxl_job_need_a_login` covers these routes, which have their own permissions.
+    files.retain(|(file, _)| !file.ends_with("xxl_web/mod.rs"));
     let mut count = 0;
     for (file, code) in files.iter().filter(|(_, code)| code.contains("Router")) {
         assert!(
