@@ -126,8 +126,11 @@ impl Reader {
     }
 
     fn create(&mut self, table: Table, text: &str) -> Result<(), ParserError> {
+        // In MySQL's ANSI mode, double quotes enclose names.
+        let is_ansi = text.split('(').next().unwrap_or_default().contains('"');
+        let text = text.replace('"', if is_ansi { "`" } else { "\"" });
         // The table options after the columns are not parsed, because each server has its own.
-        let mut parser = parser(text)?;
+        let mut parser = parser(&text)?;
         parser.expect_keywords(&[Keyword::CREATE, Keyword::TABLE])?;
         let _ = parser.parse_keywords(&[Keyword::IF, Keyword::NOT, Keyword::EXISTS]);
         parser.parse_object_name(false)?;
@@ -270,6 +273,13 @@ mod tests {
                 "{insert}"
             );
         }
+    }
+
+    #[test]
+    fn a_dump_in_ansi_mode_has_double_quotes() {
+        let dump = r#"CREATE TABLE "xxl_job_info" ("id" int, PRIMARY KEY ("id"));
+            INSERT INTO "xxl_job_info" VALUES (1);"#;
+        assert_eq!(jobs(dump), [Row::from([("id".into(), "1".into())])]);
     }
 
     #[test]
