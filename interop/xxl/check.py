@@ -60,6 +60,14 @@ def runs(job, count=1, seconds=30):
     return ask_runs()
 
 
+def executors(job, is_expected):
+    """Waits until the executors of a job's runs are the expected ones.
+
+    A fast executor's result can be recorded before the record of which executor accepted the run.
+    """
+    return bool(until(lambda: is_expected({run["executor"] for run in runs(job)})))
+
+
 def states(found):
     return [run["state"] for run in found]
 
@@ -181,7 +189,7 @@ def failover():
     trigger(job)
     found = runs(job)
     register(address, "registryRemove")
-    return states(found) == ["SUCCEEDED"] and found[0]["executor"] > address, found
+    return states(found) == ["SUCCEEDED"] and executors(job, lambda used: min(used) > address), found
 
 
 def busyover():
@@ -191,7 +199,7 @@ def busyover():
     time.sleep(0.3)
     trigger(job)
     found = runs(job, 2)
-    return states(found) == ["SUCCEEDED"] * 2 and len({run["executor"] for run in found}) == (2 if o.pair else 1), found
+    return states(found) == ["SUCCEEDED"] * 2 and executors(job, lambda used: len(used) == (2 if o.pair else 1)), found
 
 
 def cover():

@@ -243,7 +243,8 @@ def a_workflow_passes_results_and_waits_for_an_operator():
         def read():
             return {one["step"]["name"]: one for one in api("GET", f"runs/{run}/steps")["steps"]}
 
-        return until(read, lambda steps: steps[name]["state"] == state)
+        # A run has no steps until the leader has started it.
+        return until(read, lambda steps: name in steps and steps[name]["state"] == state)
 
     found = wait_for("sign-off", "AWAITING_APPROVAL")
     assert json.loads(found["join"]["result"]) == {"left": "month 12", "right": "right of month 12"}, found
