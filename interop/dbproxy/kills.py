@@ -63,8 +63,9 @@ def prepared():
 servers = [connect(int(port)) for port in a.servers.split(",")]
 proxies = [start(port) for port in ports]
 bank = connect(ports[0], "diwan", "bank")
-ask(bank, "CREATE OR REPLACE TABLE account (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL)")
-ask(bank, "CREATE OR REPLACE TABLE transfer (id BIGINT PRIMARY KEY, amount BIGINT NOT NULL)")
+ask(bank, "DROP TABLE IF EXISTS account, transfer")
+ask(bank, "CREATE TABLE account (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL)")
+ask(bank, "CREATE TABLE transfer (id BIGINT PRIMARY KEY, amount BIGINT NOT NULL)")
 ask(bank, "INSERT INTO account VALUES " + ",".join(f"({i},{BALANCE})" for i in range(ACCOUNTS)))
 folder = tempfile.TemporaryDirectory()
 addresses = ",".join(f"127.0.0.1:{port}" for port in ports)

@@ -1,6 +1,9 @@
 //! The proxy's admin port: health, metrics and open transactions.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use axum::extract::State;
+use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Json, Router};
@@ -17,12 +20,19 @@ use crate::{Proxy, ResolveError};
 pub fn router(proxy: Proxy) -> Router {
     let on = Handlers(proxy.clone());
     Router::new()
-        .route("/readyz", get(async || "ready\n"))
+        .route("/readyz", get(ready))
         .route("/metrics", get(metrics))
         .with_state(proxy)
         .route("/status", on.get(status))
         .route("/tx", on.get(list))
         .route("/tx/{id}/{verb}", on.post(resolve))
+}
+
+async fn ready(State(proxy): State<Proxy>) -> (StatusCode, String) {
+    match &proxy.problems()[..] {
+        [] => (StatusCode::OK, "ready\n".to_owned()),
+        problems => (StatusCode::SERVICE_UNAVAILABLE, problems.join("\n") + "\n"),
+    }
 }
 
 async fn status(proxy: Proxy, _: Call) -> Reply<ProxyStatus> {
@@ -137,6 +147,11 @@ async fn metrics(State(proxy): State<Proxy>) -> String {
                 usize::from(database.is_up),
             ),
             (
+                "replica_lag_unknown",
+                "Whether the database is a replica whose lag cannot be read (1) or not (0)",
+                usize::from(database.is_lag_unknown),
+            ),
+            (
                 "connections_used",
                 "Number of database connections in use by sessions",
                 pool.in_use,
@@ -151,8 +166,39 @@ async fn metrics(State(proxy): State<Proxy>) -> String {
             readings.add(&format!("diwan_db_{name}"), help, &labels, value as f64);
         }
     }
-    if !databases.is_empty() {
+    if let Some(cluster) = proxy.cluster() {
         read_transactions(&proxy, &readings);
+        let counters = &cluster.counters;
+        let unfinished: usize = cluster
+            .databases
+            .iter()
+            .map(|database| database.unfinished_ddl())
+            .sum();
+        readings.add_all(
+            "diwan_db_",
+            [
+                (
+                    "federated_queries_total",
+                    "Number of queries that ran on temporary copies of their rows",
+                    counters.federations.load(Relaxed),
+                ),
+                (
+                    "federated_rows_total",
+                    "Number of rows that were copied into temporary tables",
+                    counters.copied_rows.load(Relaxed),
+                ),
+                (
+                    "federation_budget_exceeded_total",
+                    "Number of queries that needed more temporary rows or bytes than allowed",
+                    counters.over_budget.load(Relaxed),
+                ),
+                (
+                    "unfinished_ddl",
+                    "Number of DDL statements that have changed only some of their shards",
+                    unfinished as u64,
+                ),
+            ],
+        );
     }
     readings.text(Format::Text, &[])
 }

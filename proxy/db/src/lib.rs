@@ -34,8 +34,8 @@ mod xa;
 pub use backend::PoolCounts;
 pub use cluster::{StartError, StartOptions};
 pub use config::{
-    DataSource, Diagnostic, Group, InTransaction, LoadBalancer, ServerKey, Settings,
-    TransactionKind, User, load,
+    Budget, DataSource, Diagnostic, Group, InTransaction, LoadBalancer, LogicalDatabase, ServerKey,
+    Settings, Severity, TransactionKind, User, load,
 };
 /// Request and response types of the store that holds the shared decision logs.
 pub use diwan_external_protocol::{Reply as LogReply, Request as LogRequest};

@@ -137,6 +137,16 @@ impl Packets {
         }
     }
 
+    /// Appends the payload that `fill` writes, which must fit into one packet.
+    pub(crate) fn write_with(&mut self, fill: impl FnOnce(&mut Vec<u8>)) {
+        let header = self.output.len();
+        self.output.extend_from_slice(&[0, 0, 0, self.sequence]);
+        fill(&mut self.output);
+        let length = (self.output.len() - header - HEADER_BYTES).to_le_bytes();
+        self.output[header..header + 3].copy_from_slice(&length[..3]);
+        self.sequence = self.sequence.wrapping_add(1);
+    }
+
     /// Appends a command to the output buffer, restarting the sequence numbers at 0.
     pub(crate) fn write_command(&mut self, payload: &[u8]) {
         self.sequence = 0;
@@ -166,6 +176,25 @@ impl Packets {
         }
         if self.input.is_empty() {
             self.input = BytesMut::new();
+        }
+    }
+
+    /// Waits until the peer closes the connection. Input that arrives meanwhile is kept.
+    pub(crate) async fn closed(&mut self) {
+        while self.input.len() < READ_BYTES {
+            if !matches!(self.stream.read_buf(&mut self.input).await, Ok(1..)) {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Returns whether the peer has closed the connection, without waiting.
+    pub(crate) async fn is_closed(&mut self) -> bool {
+        tokio::select! {
+            biased;
+            () = self.closed() => true,
+            () = ready(()) => false,
         }
     }
 

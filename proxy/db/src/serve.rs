@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
-use diwan_mysql::{Commands, Done, Greeting, ServerError, Status};
+use diwan_mysql::{Commands, Done, Greeting};
 use diwan_net::{ServerTls, Workers};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
@@ -77,9 +77,10 @@ impl Proxy {
     ///
     /// Fails if the decision log is not configured or cannot be opened.
     pub async fn start(settings: Settings, options: &StartOptions) -> Result<Self, StartError> {
-        let behind = match settings.rules {
-            None => Behind::Database(Arc::new(settings)),
-            Some(_) => Behind::Cluster(Cluster::start(settings, options, None).await?),
+        let behind = if settings.is_relay {
+            Behind::Database(Arc::new(settings))
+        } else {
+            Behind::Cluster(Cluster::start(settings, options, None).await?)
         };
         Ok(Self {
             behind: Arc::new(RwLock::new(behind)),
@@ -100,12 +101,10 @@ impl Proxy {
     /// primary has changed. The previous settings then stay in effect.
     pub async fn reload(&self, settings: Settings) -> Result<(), StartError> {
         let former = self.cluster();
-        let behind = match settings.rules {
-            None => Behind::Database(Arc::new(settings)),
-            Some(_) => {
-                let cluster = Cluster::start(settings, &self.options, former.as_deref()).await?;
-                Behind::Cluster(cluster)
-            }
+        let behind = if settings.is_relay {
+            Behind::Database(Arc::new(settings))
+        } else {
+            Behind::Cluster(Cluster::start(settings, &self.options, former.as_deref()).await?)
         };
         *self.behind.write().unwrap_or_else(PoisonError::into_inner) = behind;
         let mut all = self.former.lock().unwrap_or_else(PoisonError::into_inner);
@@ -288,13 +287,12 @@ impl Proxy {
         } = greet(client, &greeting, self.tls.as_ref()).await?;
         let mut side = Side::new(&mut line, sequence);
         let user = admit(settings, &mut side, peer.ip(), &greeting, &login).await?;
-        let database = String::from_utf8_lossy(&login.database).into_owned();
-        if !database.is_empty() && !database.eq_ignore_ascii_case(&settings.database) {
-            let text = format!("Unknown database '{database}'");
-            return side.refuse(ServerError::new(1049, b"42000", text)).await;
-        }
+        let selected = match cluster.initial_database(&user, &login.database) {
+            Ok(selected) => selected,
+            Err(error) => return side.refuse(error).await,
+        };
         let done = Done {
-            status: Status::AUTOCOMMIT,
+            status: cluster.greeting.status,
             ..Done::default()
         };
         side.write(&done.write(false, false)).await?;
@@ -307,7 +305,7 @@ impl Proxy {
             packets,
             (id, peer),
             core,
-            user,
+            (user, selected),
             &login,
         ))
     }

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::login::{
     Arrival, Connection, LoginError, Side, admit, change_user, enter, enter_again, greet, greeted,
-    own_greeting,
+    own_greeting, set_session_variables,
 };
 use crate::quiet::{Traffic, has_transaction};
 use crate::relay::{Passed, all, pump, pump_tls};
@@ -44,7 +44,7 @@ pub(crate) async fn enter_single(
             return Side::new(&mut client, 0).refuse(error).await;
         }
     };
-    let Ok(greeting) = Greeting::read(&first) else {
+    let Ok(mut greeting) = Greeting::read(&first) else {
         // The server sent an error such as "Too many connections", so forward it.
         Side::new(&mut client, 0).write(&first).await?;
         let why = format!("{} did not send a valid handshake", source.name);
@@ -62,7 +62,21 @@ pub(crate) async fn enter_single(
         database: database_there(settings, &login.database),
         ..login
     };
-    let (server, done) = match enter(source, stream, &greeting, login).await {
+    let entered = async {
+        let (mut server, done) = match enter(source, stream, &greeting, login.clone()).await {
+            // This happens once after the server has started, because it then caches the password.
+            Err(LoginError::NeedsTls) => {
+                let secure = source.with_tls().ok_or(LoginError::NeedsTls)?;
+                let (stream, first) = greeted(&secure).await?;
+                greeting = Greeting::read(&first)?;
+                enter(&secure, stream, &greeting, login).await?
+            }
+            entered => entered?,
+        };
+        let done = set_session_variables(source, &mut server, done).await?;
+        Ok((server, done))
+    };
+    let (server, done) = match entered.await {
         Ok(entered) => entered,
         Err(LoginError::Server(error)) => return client.refuse(error).await,
         Err(error) => return client.refuse(away(source, &error)).await,
@@ -77,7 +91,7 @@ pub(crate) async fn enter_single(
 
 /// Maps the logical database name to the name on the server. Other names are unchanged.
 fn database_there(settings: &Settings, name: &[u8]) -> Vec<u8> {
-    if name == settings.database.as_bytes() {
+    if name == settings.databases[0].name.as_bytes() {
         settings.sources[0].database.clone().into_bytes()
     } else {
         name.to_vec()
@@ -185,7 +199,11 @@ async fn change(
         database: database_there(settings, &wish.database),
         ..wish
     };
-    let done = match enter_again(source, server, greeting, &wish).await {
+    let entered = async {
+        let done = enter_again(source, server, greeting, &wish).await?;
+        set_session_variables(source, server, done).await
+    };
+    let done = match entered.await {
         Ok(done) => done,
         Err(LoginError::Server(error)) => return side.refuse(error).await,
         Err(error) => return side.refuse(away(source, &error)).await,

@@ -16,6 +16,8 @@ pub struct DatabaseStatus {
     pub is_up: bool,
     /// Replication lag in seconds, or `None` if replication has stopped.
     pub lag_seconds: Option<u64>,
+    /// Whether the data source is a replica that does not report its lag.
+    pub is_lag_unknown: bool,
     /// Connection counts of the pool.
     pub connections: PoolCounts,
 }
@@ -120,9 +122,23 @@ impl Proxy {
                     name: source.name.clone(),
                     is_up: health.is_up(),
                     lag_seconds: (lag != u64::MAX).then_some(lag),
+                    is_lag_unknown: health.is_lag_unknown(),
                     connections: cluster.pool.counts(number),
                 }
             })
+            .collect()
+    }
+
+    /// Returns the reasons why the proxy is not ready, if there are any.
+    #[must_use]
+    pub fn problems(&self) -> Vec<String> {
+        let Some(cluster) = self.cluster() else {
+            return Vec::new();
+        };
+        cluster
+            .settings
+            .primaries()
+            .filter_map(|source| cluster.missing_grant(source))
             .collect()
     }
 

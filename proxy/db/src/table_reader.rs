@@ -1,9 +1,7 @@
 //! A plain client connection, with which tools read tables of a MySQL or MariaDB server.
 
-use diwan_sharding::Column;
-
 use crate::DataSource;
-use crate::backend::{Backend, BackendError, Kind, ResponseStart, Row};
+use crate::backend::{Backend, BackendError, Kind};
 
 /// The number of the collation `utf8mb4_general_ci`.
 const UTF8MB4: u8 = 45;
@@ -45,24 +43,14 @@ impl TableReader {
     /// # Errors
     /// The server rejects the query for another reason, or the connection fails.
     pub async fn rows(&mut self, sql: &str) -> Result<Option<Vec<NamedRow>>, ReadError> {
-        self.0.send_query(sql.as_bytes()).await?;
-        let definitions = match self.0.answer().await {
-            Ok(ResponseStart::Columns(definitions)) => definitions,
-            Ok(_) => return Ok(Some(Vec::new())),
-            Err(error) if error.number() == Some(NO_SUCH_TABLE) => return Ok(None),
-            Err(error) => return Err(error.into()),
+        let mut rows = Vec::new();
+        let visit = |names: &[String], row: Vec<Option<Vec<u8>>>| {
+            rows.push(names.iter().cloned().zip(row).collect())
         };
-        let names = definitions.iter().map(|payload| {
-            let column = Column::read(payload, false).unwrap_or_default();
-            String::from_utf8_lossy(&column.name).into_owned()
-        });
-        let (names, mut rows) = (Vec::from_iter(names), Vec::new());
-        while let Row::Row(row) = self.0.row().await? {
-            let values = diwan_mysql::read_text_row(&row);
-            let values = values.map_err(|error| ReadError(error.to_string()))?;
-            let values = values.into_iter().map(|value| value.map(<[u8]>::to_vec));
-            rows.push(names.iter().cloned().zip(values).collect());
+        match self.0.each_row(sql.as_bytes(), visit).await {
+            Ok(()) => Ok(Some(rows)),
+            Err(error) if error.number() == Some(NO_SUCH_TABLE) => Ok(None),
+            Err(error) => Err(error.into()),
         }
-        Ok(Some(rows))
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use diwan_mysql::auth::{NATIVE, SALT_BYTES};
 use diwan_mysql::{Capabilities, Greeting, write_packet};
 
-use crate::support::{Client, Running, Server, servers};
+use crate::support::{Client, Running, Server, is_mysql, servers};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -17,7 +17,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 fn bank(name: &str, own: &Server, change: impl Fn(String) -> String) -> Running {
     for (at, server) in [servers()[0], own].into_iter().enumerate() {
         let mut client = server.client("");
-        client.ok(&format!("CREATE OR REPLACE DATABASE {name}"));
+        client.recreate(name);
         client.ok(&format!(
             "CREATE TABLE {name}.account (id BIGINT PRIMARY KEY, balance BIGINT)"
         ));
@@ -90,7 +90,7 @@ fn greeter(version: &'static str, capabilities: u32) -> SocketAddr {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_database_that_is_too_old_or_silent_is_named_and_others_work() {
     const OLD: u32 = Capabilities::MYSQL
         | Capabilities::PROTOCOL_41
@@ -101,7 +101,7 @@ fn a_database_that_is_too_old_or_silent_is_named_and_others_work() {
         ("silent", "timed out during login", u32::MAX),
     ] {
         let mut own = servers()[0].client("");
-        own.ok(&format!("CREATE OR REPLACE DATABASE {name}"));
+        own.recreate(name);
         own.ok(&format!(
             "CREATE TABLE {name}.account (id BIGINT PRIMARY KEY, balance BIGINT)"
         ));
@@ -126,7 +126,7 @@ fn a_database_that_is_too_old_or_silent_is_named_and_others_work() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_server_that_becomes_read_only_tears_no_transaction() {
     let own = Server::with("");
     // `read_only` does not apply to users with all privileges, so create a restricted user.
@@ -134,10 +134,14 @@ fn a_server_that_becomes_read_only_tears_no_transaction() {
     for server in [servers()[0], &own] {
         server
             .client("")
-            .ok("CREATE OR REPLACE USER teller@'127.0.0.1', teller@localhost");
+            .ok("CREATE USER IF NOT EXISTS teller@'127.0.0.1', teller@localhost");
         server
             .client("")
             .ok("GRANT ALL ON closing.* TO teller@'127.0.0.1', teller@localhost");
+        if is_mysql() {
+            let grant = "GRANT XA_RECOVER_ADMIN ON *.* TO teller@'127.0.0.1', teller@localhost";
+            server.client("").ok(grant);
+        }
     }
     let running = bank("closing", &own, |text| {
         text.replace("username: root", "username: teller")
@@ -175,7 +179,7 @@ fn a_server_that_becomes_read_only_tears_no_transaction() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_server_that_is_started_again_is_used_again() {
     let mut own = Server::with("");
     let running = bank("again", &own, |text| text);

@@ -91,7 +91,7 @@ fn nonsense(seed: &mut u64) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn nonsense_ends_no_other_session() {
     let running = Running::start("nonsense");
     let mut witness = running.client();
@@ -132,7 +132,7 @@ fn nonsense_ends_no_other_session() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn what_is_too_long_is_refused() {
     let running = Running::start("long");
     let mut client = running.client();
@@ -160,7 +160,7 @@ fn what_is_too_long_is_refused() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn what_is_wrong_costs_one_statement() {
     let running = Running::start("wrong");
     let mut client = running.client();
@@ -212,7 +212,7 @@ fn what_is_wrong_costs_one_statement() {
         (b"UPDATE item SET id = 5 WHERE id = 1", 1235),
         (b"UPDATE item SET price = 'x' WHERE id = 1", 1366),
         (b"SELECT amount FROM transfer", 1054),
-        (b"SELECT * FROM transfer", 1235),
+        (b"SELECT * FROM transfer", 1054),
         (full.as_bytes(), 1114),
     ] {
         let payload = [&[Command::QUERY][..], sql].concat();
@@ -250,17 +250,17 @@ fn what_is_wrong_costs_one_statement() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_database_that_takes_no_changes_undoes_them_on_others() {
     let own = Server::with("");
     let addresses = [servers()[0].address(), own.address()];
     for (at, address) in addresses.iter().enumerate() {
         let mut client = Client::connect(*address, "root", "", "").unwrap();
-        client.ok("CREATE OR REPLACE DATABASE closed");
+        client.recreate("closed");
         client.ok("CREATE TABLE closed.account (id BIGINT PRIMARY KEY, balance BIGINT)");
         client.ok(&format!("INSERT INTO closed.account VALUES ({at}, 100)"));
     }
-    own.client("").ok("SET GLOBAL tx_read_only = ON");
+    own.client("").ok("SET GLOBAL TRANSACTION READ ONLY");
     let running = Running::with(&addresses, "closed", |text| text, None);
     let mut client = running.client();
     assert_eq!(

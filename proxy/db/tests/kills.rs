@@ -220,7 +220,7 @@ fn move_money(
 fn relays(name: &str) -> (Vec<Relay>, Vec<SocketAddr>) {
     for server in servers() {
         let mut client = server.client("");
-        client.ok(&format!("CREATE OR REPLACE DATABASE `{name}`"));
+        client.recreate(name);
     }
     let relays: Vec<Relay> = servers()
         .iter()
@@ -231,7 +231,7 @@ fn relays(name: &str) -> (Vec<Relay>, Vec<SocketAddr>) {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn money_survives_kills_between_prepare_and_commit() {
     let (relays, addresses) = relays("kills");
     let folder = tempfile::tempdir().unwrap();
@@ -266,7 +266,7 @@ fn money_survives_kills_between_prepare_and_commit() {
 
 /// A slow client applies backpressure to the databases, so the proxy's memory does not grow.
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_client_that_does_not_read_costs_no_memory() {
     let (_relays, addresses) = relays("slow");
     let folder = tempfile::tempdir().unwrap();
@@ -300,7 +300,7 @@ fn a_client_that_does_not_read_costs_no_memory() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn money_survives_lost_lines_at_any_word() {
     let (relays, addresses) = relays("lines");
     let running = Running::with(&addresses, "lines", |text| text, None);

@@ -6,7 +6,7 @@ use diwan_mysql::auth::{CACHING_SHA2, NATIVE};
 use crate::support::{Client, both};
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn every_way_of_a_client_leads_in() {
     for running in both("ways") {
         for plugin in [
@@ -27,7 +27,7 @@ fn every_way_of_a_client_leads_in() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_client_becomes_another_user_with_a_new_session() {
     for running in both("others") {
         let mut client = running.client();

@@ -1,9 +1,10 @@
 //! Integration tests of this crate, built as one binary so that they link once. Tests that need
-//! MariaDB are ignored by default; `./test interop db` runs them.
+//! a database server are ignored by default; `./test interop db` runs them on MariaDB and MySQL.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod backends;
 mod bad_input;
+mod differential;
 mod kills;
 mod logins;
 mod money;

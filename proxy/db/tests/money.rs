@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Client, Relay, Running, Server, Watch, servers};
+use crate::support::{Client, Relay, Running, Server, Watch, is_mysql, servers};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -41,7 +41,7 @@ fn transfer(client: &mut Client) {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_database_that_leaves_before_it_is_prepared_takes_all_back() {
     let (running, relays, mut client) = bank("sooner");
     transfer(&mut client);
@@ -70,7 +70,7 @@ fn a_database_that_leaves_before_it_is_prepared_takes_all_back() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_database_that_leaves_after_the_decision_commits_later() {
     let (running, relays, mut client) = bank("after");
     transfer(&mut client);
@@ -100,7 +100,7 @@ fn a_database_that_leaves_after_the_decision_commits_later() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_lost_connection_ends_the_transaction_and_the_session() {
     let (running, relays, mut client) = bank("lost");
     transfer(&mut client);
@@ -120,7 +120,7 @@ fn a_lost_connection_ends_the_transaction_and_the_session() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn what_a_lost_connection_had_done_is_not_forgotten() {
     let (_running, relays, mut client) = bank("shaken");
     transfer(&mut client);
@@ -146,7 +146,7 @@ fn what_a_lost_connection_had_done_is_not_forgotten() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_deadlock_on_one_database_undoes_the_transaction_on_all() {
     let (running, _relays, mut one) = bank("deadlock");
     let mut other = running.client();
@@ -184,7 +184,7 @@ fn a_deadlock_on_one_database_undoes_the_transaction_on_all() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_deadlock_over_two_databases_is_found() {
     let (running, _relays, mut one) = bank("circle");
     let mut other = running.client();
@@ -215,7 +215,7 @@ fn a_deadlock_over_two_databases_is_found() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_lock_that_is_waited_for_too_long_costs_one_statement() {
     let (running, _relays, mut one) = bank("locks");
     let mut other = running.client();
@@ -237,7 +237,7 @@ fn a_lock_that_is_waited_for_too_long_costs_one_statement() {
 
 /// `ANALYZE TABLE` commits implicitly, as DDL does on a single database.
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_table_is_analyzed_in_the_middle_of_a_transaction() {
     let (running, _relays, mut client) = bank("analyze");
     transfer(&mut client);
@@ -252,11 +252,14 @@ fn a_table_is_analyzed_in_the_middle_of_a_transaction() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn branches_of_others_are_left_alone_until_an_operator_ends_them() {
     let (running, _relays, _client) = bank("strangers");
     let mut own = servers()[0].client("strangers");
     let branch = format!("'diwan-00000000000000aa-1-7','{}',1146572337", own.id);
+    if is_mysql() {
+        own.ok("SET xa_detach_on_prepare = OFF");
+    }
     own.ok(&format!("XA START {branch}"));
     own.ok("UPDATE account SET balance = 1");
     own.ok(&format!("XA END {branch}"));
@@ -277,14 +280,12 @@ fn branches_of_others_are_left_alone_until_an_operator_ends_them() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_database_that_dies_between_promise_and_commit_keeps_its_promise() {
     let mut mortal = Server::with("--log-bin --server-id=9");
     mortal.client("").ok("CREATE DATABASE mortal");
     let relays = [servers()[0].address(), mortal.address()].map(Relay::to);
-    servers()[0]
-        .client("")
-        .ok("CREATE OR REPLACE DATABASE mortal");
+    servers()[0].client("").recreate("mortal");
     let addresses = [relays[0].address, relays[1].address];
     let running = Running::with(&addresses, "mortal", |text| text, None);
     let mut client = running.client();

@@ -29,7 +29,7 @@ fn bulk(statement: u32, ids: impl IntoIterator<Item = i64>) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_cursor_has_the_rows_of_the_moment_when_it_was_opened() {
     as_one_database("cursors", |client| {
         let rows: Vec<String> = (0..100).map(|id| format!("({id}, 'n{id}')")).collect();

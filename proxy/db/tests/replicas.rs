@@ -2,21 +2,23 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Running, Server};
+use crate::support::{Running, Server, is_mysql};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn replicas_answer_reads_and_nothing_else() {
     let primary = Server::with("--server-id=1 --log-bin");
     let mut replica = Server::with("--server-id=2 --read-only=0");
     let mut on_replica = replica.client("");
-    on_replica.ok(&format!(
-        "CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {}, MASTER_USER = 'root', MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 1",
-        primary.address().port()
-    ));
-    on_replica.ok("START SLAVE");
+    let (change, prefix) = if is_mysql() {
+        ("CHANGE REPLICATION SOURCE TO", "SOURCE")
+    } else {
+        ("CHANGE MASTER TO MASTER_USE_GTID = slave_pos,", "MASTER")
+    };
+    on_replica.ok(&format!("{change} {prefix}_HOST = '127.0.0.1', {prefix}_PORT = {}, {prefix}_USER = 'root', {prefix}_CONNECT_RETRY = 1", primary.address().port()));
+    on_replica.ok("START REPLICA");
     primary.client("").ok("CREATE DATABASE split");
     let began = Instant::now();
     while on_replica.text("SHOW DATABASES LIKE 'split'").is_empty() {
@@ -68,6 +70,13 @@ fn replicas_answer_reads_and_nothing_else() {
     let two = |text| change(text).replace("[ds_1]", "[ds_1, ds_2]");
     let addresses = [primary.address(), replica.address(), primary.address()];
     let two = Running::with(&addresses, "split", two, None);
+    // The second "replica" is the primary, which reports no lag.
+    let unknown = two
+        .proxy
+        .databases()
+        .into_iter()
+        .map(|database| database.is_lag_unknown);
+    assert!(unknown.eq([false, false, true]));
     let mut client = two.client();
     for (before, is_same) in [("COMMIT", false), ("BEGIN", true)] {
         client.ok(before);
@@ -89,9 +98,9 @@ fn replicas_answer_reads_and_nothing_else() {
             std::thread::sleep(Duration::from_millis(50));
         }
     };
-    on_replica.ok("STOP SLAVE SQL_THREAD");
+    on_replica.ok("STOP REPLICA SQL_THREAD");
     asked(&running, &here);
-    on_replica.ok("START SLAVE SQL_THREAD");
+    on_replica.ok("START REPLICA SQL_THREAD");
     asked(&running, &there);
     replica.kill();
     asked(&running, &here);

@@ -20,7 +20,7 @@ pub fn number(value: i64) -> Parameter {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn statements_are_answered_as_by_one_database() {
     let (_running, mut client) = with_items("statements");
     let inserted = client
@@ -58,7 +58,7 @@ fn statements_are_answered_as_by_one_database() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn prepared_statements_find_their_database() {
     let (_running, mut client) = with_items("prepared");
     let insert = client
@@ -107,7 +107,7 @@ fn prepared_statements_find_their_database() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn transactions_and_savepoints_span_databases() {
     let (running, mut client) = with_items("savepoints");
     client.ok("INSERT INTO item (id, price) VALUES (0, 0), (1, 0), (2, 0)");
@@ -149,7 +149,7 @@ fn transactions_and_savepoints_span_databases() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_text_is_one_statement_however_a_transaction_begins() {
     let (running, mut client) = with_items("semicolons");
     client.ok("INSERT INTO item VALUES (0, 'a;b', 0), (1, 'c', 0), (2, 'd', 0)");
@@ -174,7 +174,7 @@ fn a_text_is_one_statement_however_a_transaction_begins() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn what_a_session_has_set_is_set_everywhere() {
     let (running, mut client) = with_items("settings");
     client.ok("INSERT INTO item (id, name) VALUES (0, 'a'), (1, 'b'), (2, 'c')");
@@ -200,7 +200,7 @@ fn what_a_session_has_set_is_set_everywhere() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn sessions_are_the_proxys() {
     let (running, mut client) = with_items("ids");
     let id = client.id;
@@ -223,7 +223,7 @@ fn sessions_are_the_proxys() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn kill_query_ends_a_statement_that_no_database_has_yet() {
     let (running, mut client) = with_items("interrupted");
     let mut other = running.client();
@@ -250,7 +250,7 @@ fn kill_query_ends_a_statement_that_no_database_has_yet() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_session_that_is_killed_commits_nothing() {
     let (running, mut other) = with_items("killed");
     // COMMIT races with the end of the session.
@@ -265,7 +265,7 @@ fn a_session_that_is_killed_commits_nothing() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn commands_that_are_not_served_leave_the_connection() {
     let (_running, mut client) = with_items("commands");
     let refused = |reply: Vec<u8>| ServerError::read(&reply).unwrap().number;
@@ -301,7 +301,7 @@ fn commands_that_are_not_served_leave_the_connection() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn warnings_are_told_until_the_next_statement() {
     let (_running, mut client) = with_items("warnings");
     client.ok("SET sql_mode = ''");
@@ -318,7 +318,7 @@ fn warnings_are_told_until_the_next_statement() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_temporary_table_keeps_its_connection() {
     let (running, mut client) = with_items("pins");
     client.ok("CREATE TEMPORARY TABLE mine (a INT)");
@@ -343,11 +343,12 @@ fn a_temporary_table_keeps_its_connection() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_proxy_that_ends_waits_for_queries_and_transactions() {
     for running in both("drain") {
         let mut client = running.client();
-        client.ok("CREATE OR REPLACE TABLE item (id BIGINT PRIMARY KEY)");
+        client.ok("DROP TABLE IF EXISTS item");
+        client.ok("CREATE TABLE item (id BIGINT PRIMARY KEY)");
         let [mut idle, mut keeper, mut busy] = [(); 3].map(|()| running.client());
         client.ok("BEGIN");
         client.ok("INSERT INTO item (id) VALUES (1), (2)");
@@ -373,7 +374,7 @@ fn a_proxy_that_ends_waits_for_queries_and_transactions() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn many_sessions_share_few_connections() {
     let (running, mut client) = with_items("many");
     client.ok("INSERT INTO item (id, name) VALUES (1, 'a')");
@@ -393,7 +394,7 @@ fn many_sessions_share_few_connections() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn a_reload_loses_no_transaction_and_moves_no_data_source() {
     let (running, mut before) = with_items("reload");
     let reload = |text: String| {
@@ -413,7 +414,7 @@ fn a_reload_loses_no_transaction_and_moves_no_data_source() {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn clients_on_all_cores_share_one_connection_with_local_transactions() {
     drop(with_items("one_connection"));
     let one =

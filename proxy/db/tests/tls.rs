@@ -66,7 +66,7 @@ fn told(running: &Running, certificates: &Certificates, sql: &str) -> String {
 }
 
 #[test]
-#[ignore = "needs MariaDB"]
+#[ignore = "needs a database server"]
 fn both_sides_have_tls() {
     let certificates = Certificates::new();
     let (own, key, ca) = (
@@ -94,7 +94,7 @@ fn both_sides_have_tls() {
             }
         };
         let mut client = server.client("");
-        client.ok("CREATE OR REPLACE DATABASE tls");
+        client.recreate("tls");
         let running = Running::with(&addresses, "tls", change, Some(tls()));
         let version = told(
             &running,

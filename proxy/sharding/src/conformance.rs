@@ -205,7 +205,11 @@ const JOIN: &str =
 
 /// Cases that deliberately differ from ShardingSphere to match a single database, as name suffix
 /// and reason.
-const OTHERWISE: [(&str, &str); 14] = [
+const OTHERWISE: [(&str, &str); 15] = [
+    (
+        "alter_table_with_single_and_single_data_node_table_with_add_foreign_constraint",
+        "the constraints of a single table keep their names",
+    ),
     (
         "create_view_with_sharding_table",
         "a view of a sharded table is not supported yet",

@@ -60,6 +60,30 @@ impl Constants<'_> {
         }
     }
 
+    /// Returns the value of a constant, of `LAST_INSERT_ID()`, or of a user variable that holds an
+    /// integer.
+    pub(crate) fn known(&self, expression: &Expression) -> Option<Literal> {
+        let (lexed, at) = (self.lexed, expression.span.from);
+        match &expression.kind {
+            ExpressionKind::Call(call)
+                if lexed.is(call.name, "LAST_INSERT_ID") && !sets_last_insert_id(lexed) =>
+            {
+                Some(Literal::Integer(self.context.last_insert_id.into()))
+            }
+            ExpressionKind::Other(_)
+                if expression.span.to == at + 1 && lexed.kind(at) == Some(Kind::UserVariable) =>
+            {
+                let value = self
+                    .context
+                    .integers
+                    .get(&lexed.text(at)[1..].to_ascii_lowercase())?;
+                let is_assigned = (0..lexed.tokens.len()).any(|at| lexed.is(at, ":="));
+                (!is_assigned).then_some(Literal::Integer(*value))
+            }
+            _ => self.value(expression),
+        }
+    }
+
     pub(crate) fn token(&self, at: usize) -> Option<Literal> {
         let text = self.lexed.text(at);
         match self.lexed.kind(at)? {
@@ -97,6 +121,12 @@ impl Constants<'_> {
         };
         (is_utf8 || text.is_ascii()).then_some(Literal::Text(text))
     }
+}
+
+/// Returns whether a statement calls `LAST_INSERT_ID` with an argument, which sets the value.
+pub(crate) fn sets_last_insert_id(lexed: &Lexed<'_>) -> bool {
+    (0..lexed.tokens.len())
+        .any(|at| lexed.is(at, "LAST_INSERT_ID") && lexed.is(at + 1, "(") && !lexed.is(at + 2, ")"))
 }
 
 /// Returns whether a collation belongs to utf8mb3 or utf8mb4. 0 means that the session has not

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use diwan_document::{Node, parse};
 
 use crate::merge::{Column, Format, Merger, Step};
-use crate::{Action, Context, Merge, Options, Planner, Rules, Schema, Value, statements};
+use crate::{Action, Context, Merge, Options, Planner, Rules, Schema, Value, first_statement};
 
 const RULES: &str = "rules:
 - !SHARDING
@@ -48,6 +48,8 @@ fn planner(rules: &str) -> Option<Planner> {
         worker: Some(1),
         cache_bytes_max: 1 << 16,
         seed: 1,
+        physical_databases: vec!["bank_0".to_owned()],
+        ..Options::default()
     };
     Some(Planner::new(rules, options))
 }
@@ -62,7 +64,7 @@ pub fn fuzz_all(data: &[u8]) {
         collation: if mode & 4 != 0 { 28 } else { 45 },
         ..Context::default()
     };
-    let _ = statements(sql, &context);
+    let _ = first_statement(sql, &context);
     let parameters = [
         Value::Integer(7),
         Value::Text(b"7".to_vec()),
@@ -72,6 +74,11 @@ pub fn fuzz_all(data: &[u8]) {
     static PLANNER: LazyLock<Option<Planner>> = LazyLock::new(|| planner(RULES));
     if let Some(planner) = &*PLANNER {
         let _ = planner.prepare(sql, &context);
+        let _ = planner.qualifiers(sql, &context);
+        let _ = planner.subqueries(sql, &parameters, &context);
+        let _ = planner.federate(sql, &parameters, &context, true);
+        let _ = planner.names().definition(sql);
+        planner.names().write_column(sql, &mut Vec::new());
         if let Ok(plan) = planner.plan(sql, &parameters, &context)
             && let Action::Run { parts, merge } = plan.action
         {

@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn names_are_ranges_lists_and_their_products() {
-        let cases: [(&str, &[&str]); 7] = [
+        let cases: [(&str, &[&str]); 9] = [
             ("ds_0.t", &["ds_0.t"]),
             (
                 "ds_${0..1}.t_${['a', 'b']}",
@@ -176,7 +176,15 @@ mod tests {
             ),
             ("ds_$->{1..0}.t", &["ds_1.t", "ds_0.t"]),
             ("a.t_${0..1}, b.t_${2}", &["a.t_0", "a.t_1", "b.t_2"]),
-            ("t_${(1..2).collect{it}}", &[]),
+            (
+                r#"$->{(0..1).collect{"d${it % 2}.t_${it << 1 | 1}"}}"#,
+                &["d0.t_1", "d1.t_3"],
+            ),
+            (
+                "t_${[6, -1].collect { n -> n >>> 1 & 3 ^ 1 }}",
+                &["t_2", "t_2"],
+            ),
+            ("t_${(1..2).collect { (1..2).collect { it } }}", &[]),
             ("t_${[1, 2] + [3]}", &["t_1", "t_2", "t_3"]),
             ("ds.t_$->{['x','y']}_${7}", &["ds.t_x_7", "ds.t_y_7"]),
         ];

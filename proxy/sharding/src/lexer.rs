@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use crate::compound::Blocks;
 use crate::{Context, Rejection};
 
 /// Maximum number of tokens in a statement. Each token takes 12 bytes.
@@ -77,6 +78,7 @@ struct Lexer<'a> {
     is_two_bytes: bool,
     /// Whether the lexer is inside `/*! .. */`, whose terminator produces no token.
     conditional: bool,
+    blocks: Blocks,
     lexed: Lexed<'a>,
 }
 
@@ -90,6 +92,7 @@ impl<'a> Lexed<'a> {
             has_ansi_quotes: context.ansi_quotes,
             is_two_bytes: TWO_BYTES.contains(&context.collation),
             conditional: false,
+            blocks: Blocks::default(),
             lexed: Self {
                 sql,
                 tokens: Vec::with_capacity(sql.len() / 5 + 4),
@@ -120,6 +123,16 @@ impl<'a> Lexed<'a> {
     pub(crate) fn is(&self, at: usize, word: &str) -> bool {
         matches!(self.kind(at), Some(Kind::Word | Kind::Sign))
             && self.text(at).eq_ignore_ascii_case(word.as_bytes())
+    }
+
+    /// Returns whether the token at `at` is one of these keywords or symbols.
+    pub(crate) fn is_any(&self, at: usize, words: &[&str]) -> bool {
+        words.iter().any(|word| self.is(at, word))
+    }
+
+    /// Returns whether the token at `at` is a keyword or an identifier.
+    pub(crate) fn is_identifier(&self, at: usize) -> bool {
+        matches!(self.kind(at), Some(Kind::Word | Kind::Name))
     }
 
     /// Returns the byte range of the tokens `from..to`.
@@ -174,6 +187,8 @@ impl<'a> Lexed<'a> {
                     Some(b'r') => value.push(b'\r'),
                     Some(b'b') => value.push(8),
                     Some(b'Z') => value.push(26),
+                    // These two keep their backslash, so that LIKE can match them literally.
+                    Some(wildcard @ (b'%' | b'_')) => value.extend([b'\\', wildcard]),
                     Some(other) => value.push(other),
                     None => {}
                 },
@@ -257,7 +272,7 @@ impl Lexer<'_> {
                 continue;
             }
             let kind = match byte {
-                b';' => {
+                b';' if !self.blocks.is_open(&self.lexed) => {
                     self.lexed.end = start;
                     return Ok(());
                 }
@@ -467,25 +482,16 @@ impl Lexer<'_> {
     }
 }
 
-/// Splits a multi-statement query (CLIENT_MULTI_STATEMENTS) into its non-empty statements, without
-/// their `;`.
-///
-/// # Errors
-///
-/// Fails if a quote or comment is unterminated.
-pub fn statements<'a>(sql: &'a [u8], context: &Context) -> Result<Vec<&'a [u8]>, Rejection> {
-    let mut found = Vec::new();
-    let mut rest = sql;
-    loop {
-        let lexed = Lexed::read(rest, context)?;
-        if !lexed.tokens.is_empty() {
-            found.push(&rest[..lexed.end]);
-        }
-        match rest.get(lexed.end + 1..) {
-            Some(next) if !next.is_empty() => rest = next,
-            _ => return Ok(found),
-        }
+/// Splits a multi-statement query (CLIENT_MULTI_STATEMENTS) into its first statement and the text
+/// after the `;`. That text is empty if it contains no further statement. A malformed statement
+/// extends to the end of the query.
+pub fn first_statement<'a>(sql: &'a [u8], context: &Context) -> (&'a [u8], &'a [u8]) {
+    let end = Lexed::read(sql, context).map_or(sql.len(), |lexed| lexed.end);
+    let mut rest = sql.get(end + 1..).unwrap_or_default();
+    while let Some(after) = rest.trim_ascii_start().strip_prefix(b";") {
+        rest = after;
     }
+    (&sql[..end], rest.trim_ascii_start())
 }
 
 #[cfg(test)]
@@ -593,8 +599,36 @@ mod tests {
     }
 
     #[test]
-    fn several_statements_are_told_apart() {
-        let parts = statements(b"a ';' ; ; b; -- c", &Context::default()).unwrap();
-        assert_eq!(parts, [&b"a ';' "[..], b" b"]);
+    fn a_statement_ends_at_its_own_semicolon() {
+        for (first, rest) in [
+            ("a 'x;''y\\';' ", "b; c"),
+            ("a /* ; */ -- ;\n", "b"),
+            (
+                "CREATE PROCEDURE p() BEGIN SELECT 1; SELECT 2; END",
+                "CALL p()",
+            ),
+            (
+                "CREATE FUNCTION f() RETURNS INT RETURN CASE WHEN 1 THEN 2 END",
+                "SELECT f()",
+            ),
+            (
+                "CREATE DEFINER = a@b PROCEDURE p() l: BEGIN IF 1 THEN DO 1; END IF; \
+                 CASE 1 WHEN 1 THEN DO 2; END CASE; SELECT a, end FROM t; END l",
+                "DO 3",
+            ),
+            ("CREATE TABLE event (begin INT)", "DO 1"),
+            ("BEGIN", "COMMIT"),
+        ] {
+            let sql = format!("{first}; ;{rest}");
+            let found = first_statement(sql.as_bytes(), &Context::default());
+            assert_eq!(found, (first.as_bytes(), rest.as_bytes()), "{sql}");
+        }
+        for whole in [
+            "a 'x;",
+            "CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW IF 1 THEN DO 1; END IF",
+        ] {
+            let found = first_statement(whole.as_bytes(), &Context::default());
+            assert_eq!(found, (whole.as_bytes(), &b""[..]));
+        }
     }
 }

@@ -3,12 +3,15 @@
 //! [`Rules`] are parsed from a configuration. A [`Planner`] turns each statement into a [`Plan`],
 //! and a [`Merger`] combines the rows of the plan's parts into one result set. A statement is
 //! rejected with a [`Rejection`] unless its result is guaranteed to equal that of a single
-//! database.
+//! database. A rejected query can usually run as a [`Federation`], which copies the rows that it
+//! needs to one server.
 //!
 //! The crate performs no I/O; the caller handles sockets, transactions and sessions. Start reading
 //! at `plan.rs`, then `planner/mod.rs`.
 
 mod algorithm;
+mod catalog;
+mod compound;
 #[cfg(test)]
 mod conformance;
 mod constant;
@@ -17,6 +20,7 @@ mod groovy;
 mod hint;
 mod key;
 mod lexer;
+mod logical_names;
 mod merge;
 mod names;
 mod plan;
@@ -27,12 +31,17 @@ mod rules;
 mod schema;
 mod syntax;
 
-pub use lexer::statements;
-pub use merge::{Column, Format, Merger, RowMerge, Step};
+pub use catalog::{CatalogRead, CatalogRows, DDL_RECORD_PREFIX};
+pub use lexer::first_statement;
+pub use logical_names::LogicalNames;
+pub use merge::{Column, Format, Merger, RowMerge, Step, write_row};
 pub use plan::{
-    Access, Action, Argument, Assignment, Command, Context, Merge, Part, Plan, Prepared, Rejection,
-    Target, Value,
+    Access, Action, Argument, Assignment, Command, Context, FoundRows, Guard, LastId, Merge, Part,
+    Plan, Prepared, Rejection, Target, Value,
 };
-pub use planner::{Keys, Planner, Worker};
+pub use planner::{
+    Federation, Fragment, FragmentRows, JoinKeys, Keys, Planner, Qualifier, Subquery, Worker,
+};
+pub use rewrite::Written;
 pub use rules::{Diagnostic, Options, Rules};
-pub use schema::{SCHEMA_QUERY, Schema};
+pub use schema::{NAMES_QUERY, SCHEMA_QUERY, Schema};

@@ -1,9 +1,11 @@
 //! The planner's output types, which form the interface between this crate and the proxy that
 //! executes statements.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use crate::Schema;
 use crate::merge::RowMerge;
 
 /// A parameter of a prepared statement, or one that the planner adds.
@@ -27,6 +29,27 @@ pub struct Context {
     pub ansi_quotes: bool,
     /// Whether `sql_mode` includes NO_BACKSLASH_ESCAPES.
     pub no_backslash_escapes: bool,
+    /// Whether `sql_mode` includes NO_AUTO_VALUE_ON_ZERO, so that a key of 0 is stored as it is.
+    pub no_auto_value_on_zero: bool,
+    /// Whether `sql_mode` or `div_precision_increment` changes the value of expressions, so that
+    /// only a server can evaluate them.
+    pub has_unusual_arithmetic: bool,
+    /// Value of `sql_select_limit`, or `None` for no limit. It is never set on a server.
+    pub select_limit: Option<u64>,
+    /// Value of FOUND_ROWS(), or `None` if it is unknown.
+    pub found_rows: Option<u64>,
+    /// Value of ROW_COUNT().
+    pub row_count: i64,
+    /// Value of `@@warning_count`.
+    pub warning_count: usize,
+    /// Value of `@@error_count`.
+    pub error_count: usize,
+    /// The user variables that hold an integer, by their lower-case names.
+    pub integers: BTreeMap<Vec<u8>, i128>,
+    /// The session's default database if it is not the planner's. An empty name means none.
+    pub default_database: Option<String>,
+    /// Columns of the session's temporary tables, under an empty data source name.
+    pub temporary: Option<Arc<Schema>>,
     /// Collation ID of `character_set_client`, such as 45 for utf8mb4_general_ci.
     pub collation: u16,
     /// Value of LAST_INSERT_ID() and `@@last_insert_id`. The proxy updates it from
@@ -45,15 +68,79 @@ pub struct Plan {
     pub action: Action,
     /// The kind of data access.
     pub access: Access,
-    /// Whether the statement leaves state on its connection, such as a user variable, a temporary
-    /// table or GET_LOCK. The session must then keep that connection.
+    /// Whether the statement leaves state on its connection, such as a temporary table or
+    /// GET_LOCK. The session must then keep that connection.
     pub pins_connection: bool,
+    /// Whether the statement assigns user variables, which the session must read afterwards.
+    pub sets_variables: bool,
     /// The first key generated for an INSERT. It is reported in the OK packet and by
     /// LAST_INSERT_ID().
     pub generated_key: Option<u64>,
     /// Whether the statement changes the schema. If so, reload it and pass it to
     /// [`crate::Planner::set_schema`].
     pub changes_schema: bool,
+    /// Queries for the smallest generated key that was stored. If there are any, the INSERT may
+    /// skip rows or update existing ones, and their result replaces `generated_key`.
+    pub key_probes: Vec<Part>,
+    /// The effect on LAST_INSERT_ID() if the proxy has stored no generated key.
+    pub last_id: LastId,
+    /// The source of the value of FOUND_ROWS() after a result set.
+    pub found_rows: FoundRows,
+    /// A condition to verify first, in the same transaction.
+    pub guard: Option<Box<Guard>>,
+}
+
+impl Plan {
+    /// Returns a plan that has no effect on the session's state.
+    pub fn new(action: Action, access: Access) -> Self {
+        Self {
+            action,
+            access,
+            pins_connection: false,
+            sets_variables: false,
+            generated_key: None,
+            changes_schema: false,
+            key_probes: Vec::new(),
+            last_id: LastId::Unchanged,
+            found_rows: FoundRows::Sent { offset: 0 },
+            guard: None,
+        }
+    }
+}
+
+/// The effect of a statement on LAST_INSERT_ID().
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LastId {
+    /// The value stays the same.
+    Unchanged,
+    /// The value stays the same, and the OK packet reports this explicit key of the last row.
+    Explicit(u64),
+    /// The server generates the keys, and its OK packet has the new value unless that is 0.
+    Reported,
+    /// Only the server can determine the value. Set it on the connections before the statement,
+    /// and read it afterwards.
+    OnServer,
+}
+
+/// The source of the value of FOUND_ROWS().
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FoundRows {
+    /// The number of rows sent, plus those that the query skipped.
+    Sent {
+        /// The offset of the LIMIT clause.
+        offset: u64,
+    },
+    /// The query has SQL_CALC_FOUND_ROWS, so read the value from its connection.
+    OnServer,
+}
+
+/// Locking reads that must return no row for a statement to be correct.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Guard {
+    /// The queries to run.
+    pub parts: Vec<Part>,
+    /// The error to report if one of them returns a row.
+    pub rejection: Rejection,
 }
 
 /// The work that executes a statement.
@@ -115,6 +202,24 @@ pub enum Merge {
     /// Each part applies the same change to its own copy. Once all succeed, the first response is
     /// returned.
     Same,
+    /// Each part changes one copy of a broadcast table. All must run with the same timestamp, and
+    /// the first response is returned.
+    Copies {
+        /// Whether the first copy generates AUTO_INCREMENT values, which the others must repeat.
+        generates_keys: bool,
+    },
+    /// The parts have a RETURNING clause. Their rows are concatenated once all have succeeded.
+    Returning,
+    /// Each part changes the definition of one physical table. A part cannot be rolled back, so a
+    /// partial failure must be recorded.
+    Definitions {
+        /// The quoted name of each part's table.
+        tables: Vec<String>,
+        /// Whether the tables hold different rows, so that their affected rows are added up.
+        is_sharded: bool,
+    },
+    /// The parts are LOCK TABLES statements, which replace the session's table locks.
+    Locks,
     /// The result sets are combined by a [`crate::Merger`].
     Rows(Arc<RowMerge>),
 }
@@ -160,7 +265,9 @@ pub enum Command {
         /// Whether this is `KILL QUERY`, which keeps the connection open.
         query: bool,
     },
-    /// The `SHOW DATABASES` statement.
+    /// `CREATE DATABASE IF NOT EXISTS` for the logical database, which has no effect.
+    Nothing,
+    /// The `SHOW DATABASES` statement, without a filter.
     ShowDatabases,
     /// The `SHOW PROCESSLIST` statement.
     ShowProcesses,
@@ -175,6 +282,8 @@ pub struct Assignment {
     pub target: Target,
     /// SQL text of the value, unquoted if it is a single string literal.
     pub value: Vec<u8>,
+    /// Whether the value contains a subquery.
+    pub has_query: bool,
     /// SQL text of the whole assignment, which can be appended to `SET` for a server.
     pub sql: Vec<u8>,
 }

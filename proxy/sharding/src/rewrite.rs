@@ -27,9 +27,41 @@ pub(crate) enum Bit {
 
 /// A rewritten statement and its parameters.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Written {
+pub struct Written {
+    /// SQL text in the client's encoding.
     pub sql: Vec<u8>,
+    /// One argument for each `?` in `sql`.
     pub parameters: Vec<Argument>,
+}
+
+impl Written {
+    pub(crate) fn push(&mut self, text: impl AsRef<[u8]>) {
+        self.sql.extend_from_slice(text.as_ref());
+    }
+
+    /// Returns the values of the arguments, given those of the original statement.
+    pub(crate) fn values(&self, original: &[Value]) -> Vec<Value> {
+        let value = |argument: &Argument| match argument {
+            Argument::Client(at) => original.get(*at).cloned().unwrap_or(Value::Null),
+            Argument::New(value) => value.clone(),
+        };
+        self.parameters.iter().map(value).collect()
+    }
+}
+
+/// Quotes a name as an SQL identifier.
+pub(crate) fn identifier(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+/// Returns a literal for UTF-8 text that has the same value under every `sql_mode`.
+pub(crate) fn string_literal(text: &[u8]) -> String {
+    let is_plain = |byte: &u8| (b' '..=b'~').contains(byte) && !b"'\\".contains(byte);
+    if text.iter().all(is_plain) {
+        return format!("'{}'", String::from_utf8_lossy(text));
+    }
+    let digits: String = text.iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("_utf8mb4 x'{digits}'")
 }
 
 pub(crate) struct Rewriter<'a> {

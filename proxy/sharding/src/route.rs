@@ -82,7 +82,7 @@ impl Route<'_, '_> {
 
     fn known(&self, name: &str, limits: Vec<Limit<'_>>, wants_text: bool) -> Known {
         let column = (self.column)(name);
-        let reach_of = |expression: &Expression| match self.constants.value(expression) {
+        let reach_of = |expression: &Expression| match self.constants.known(expression) {
             Some(literal) => reach(&literal, column, wants_text),
             None => Reach::Anything,
         };

@@ -1,28 +1,55 @@
 //! Table metadata read from the database servers.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 /// Query for table metadata. Run it on every data source with the text protocol and pass the rows
 /// to [`Schema::add`], at startup and after each [`crate::Plan::changes_schema`].
 pub const SCHEMA_QUERY: &str = "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, COLLATION_NAME, IS_NULLABLE, \
-     COLUMN_KEY, EXTRA FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE() ORDER BY TABLE_NAME, ORDINAL_POSITION";
+     COLUMN_KEY, EXTRA, COLUMN_DEFAULT FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE() ORDER BY TABLE_NAME, ORDINAL_POSITION";
+
+/// Query for the names of indexes, constraints and stored programs. Pass its rows to
+/// [`Schema::add_name`], after those of [`SCHEMA_QUERY`].
+pub const NAMES_QUERY: &str = "\
+    SELECT CAST(TABLE_NAME AS BINARY), CAST(INDEX_NAME AS BINARY), FALSE \
+    FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = DATABASE() \
+    UNION SELECT CAST(TABLE_NAME AS BINARY), CAST(CONSTRAINT_NAME AS BINARY), CONSTRAINT_TYPE = 'CHECK' \
+    FROM information_schema.TABLE_CONSTRAINTS WHERE TABLE_SCHEMA = DATABASE() \
+    UNION SELECT NULL, CAST(ROUTINE_NAME AS BINARY), FALSE \
+    FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = DATABASE() \
+    UNION SELECT NULL, CAST(TRIGGER_NAME AS BINARY), FALSE \
+    FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = DATABASE() ORDER BY 1, 2, 3";
+
+/// Functions that return a different value on each server, even at the same timestamp.
+pub(crate) const RANDOM_FUNCTIONS: [&str; 5] =
+    ["RAND", "UUID", "UUID_SHORT", "SYSDATE", "RANDOM_BYTES"];
 
 /// Metadata of the tables in all data sources.
 #[derive(Clone, Debug, Default)]
 pub struct Schema {
     sources: HashMap<Arc<str>, HashMap<String, Table>>,
+    /// The data source of each procedure, function and trigger, by its lower-case name.
+    programs: HashMap<String, Arc<str>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Table {
     pub columns: Vec<Column>,
+    /// Lower-case names of the indexes and constraints.
+    pub names: HashSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Column {
     pub name: String,
     pub class: Class,
+    /// The type as in a column definition, such as `decimal(10,2) unsigned`.
+    pub sql_type: String,
+    /// The collation's name. Empty for columns that hold no text.
+    pub collation: String,
+    pub is_nullable: bool,
+    /// Whether the default value differs on each server, as `UUID()` does.
+    pub has_random_default: bool,
     pub is_auto_increment: bool,
     /// Whether the column is omitted from `SELECT *` and from an INSERT without a column list.
     pub is_invisible: bool,
@@ -119,7 +146,7 @@ impl Class {
 }
 
 impl Schema {
-    /// Adds one row of a data source's [`SCHEMA_QUERY`] result: seven values, with `None` for NULL.
+    /// Adds one row of a data source's [`SCHEMA_QUERY`] result: eight values, with `None` for NULL.
     /// Rows without a table or column name are ignored.
     pub fn add(&mut self, source: &str, row: &[Option<&[u8]>]) {
         let text = |at: usize| {
@@ -132,9 +159,15 @@ impl Schema {
         }
         let extra = text(6).to_ascii_lowercase();
         let collation = text(3);
+        let default = text(7).to_ascii_uppercase();
+        let is_called = |function: &&str| default.contains(&format!("{function}("));
         let column = Column {
             class: Class::of(&text(2), Some(&collation)),
             name,
+            sql_type: text(2),
+            collation,
+            is_nullable: text(4) != "NO",
+            has_random_default: RANDOM_FUNCTIONS.iter().any(is_called),
             is_auto_increment: extra.contains("auto_increment"),
             is_invisible: extra.contains("invisible"),
         };
@@ -143,8 +176,47 @@ impl Schema {
         table.columns.push(column);
     }
 
+    /// Adds one row of a data source's [`NAMES_QUERY`] result.
+    pub fn add_name(&mut self, source: &str, row: &[Option<&[u8]>]) {
+        let text = |at: usize| Some(String::from_utf8_lossy(row.get(at).copied()??).to_lowercase());
+        let Some(name) = text(1) else { return };
+        let Some(table) = text(0) else {
+            self.programs.entry(name).or_insert_with(|| source.into());
+            return;
+        };
+        let tables = self.sources.get_mut(source);
+        let Some(table) = tables.and_then(|tables| tables.get_mut(&table)) else {
+            return;
+        };
+        // MariaDB stores JSON as LONGTEXT, with a CHECK constraint that has the column's name.
+        for column in &mut table.columns {
+            if text(2).as_deref() == Some("1")
+                && column.name.to_lowercase() == name
+                && (&*column.sql_type, &*column.collation) == ("longtext", "utf8mb4_bin")
+            {
+                column.sql_type = "json".to_owned();
+                column.collation.clear();
+            }
+        }
+        table.names.insert(name);
+    }
+
+    /// Returns the data source that has a procedure, function or trigger.
+    pub(crate) fn program(&self, name: &str) -> Option<&str> {
+        self.programs
+            .get(&name.to_lowercase())
+            .map(|source| &**source)
+    }
+
+    pub(crate) fn has_programs(&self) -> bool {
+        !self.programs.is_empty()
+    }
+
     /// Looks up a table in a data source, ignoring case.
     pub(crate) fn table(&self, source: &str, name: &str) -> Option<&Table> {
-        self.sources.get(source)?.get(&name.to_lowercase())
+        let tables = self.sources.get(source)?;
+        tables
+            .get(name)
+            .or_else(|| tables.get(&name.to_lowercase()))
     }
 }

@@ -1,11 +1,9 @@
 //! Integration tests that use the crate as a proxy does.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-mod client;
-mod mariadb;
+mod federation;
 mod merging;
 mod planning;
-mod random;
 mod rules;
 
 use diwan_document::{Node, parse};

@@ -37,7 +37,7 @@ rules:
 - !BROADCAST {tables: [currency]}
 ";
 
-fn bank() -> Planner {
+pub fn bank() -> Planner {
     let mut tables = Schema::default();
     for source in ["ds_0", "ds_1", "ds_2"] {
         let here = [
@@ -468,7 +468,7 @@ fn rows_are_inserted_where_they_belong_with_keys_of_their_own() {
             "cannot determine the shard",
         ),
         (
-            "INSERT INTO currency (code) VALUES ('EUR')",
+            "INSERT INTO currency VALUES (NULL, 'EUR'), (7, 'USD')",
             "its own AUTO_INCREMENT value for id",
         ),
         (
@@ -481,7 +481,7 @@ fn rows_are_inserted_where_they_belong_with_keys_of_their_own() {
     }
     let everywhere = plan(&planner, "INSERT INTO currency VALUES (1, 'EUR')", &[]).unwrap();
     assert!(
-        matches!(&everywhere.action, Action::Run { parts, merge: Merge::Same } if parts.len() == 3)
+        matches!(&everywhere.action, Action::Run { parts, merge: Merge::Copies { generates_keys: false } } if parts.len() == 3)
     );
 }
 
@@ -495,6 +495,15 @@ fn changes_of_many_rows_are_meant() {
     );
     assert_eq!(count("UPDATE account SET balance = 0 WHERE owner = 'a'"), 3);
     assert_eq!(count("UPDATE account SET id = 4 WHERE id = 1"), 1);
+    let saved = plan(&planner, "UPDATE account SET id = 5 WHERE id = 1", &[]).unwrap();
+    assert_eq!(
+        parts(&saved),
+        ["ds_1: UPDATE account SET id = 5 WHERE (id = 1) AND (id <=> (5))"]
+    );
+    assert_eq!(
+        saved.guard.unwrap().parts[0].sql,
+        b"SELECT 1 FROM account WHERE (id = 1) AND NOT (id <=> (5)) LIMIT 1 FOR UPDATE"
+    );
     assert_eq!(
         count("/* SHARDINGSPHERE_HINT: DISABLE_AUDIT_NAMES=all */ DELETE FROM account"),
         3
@@ -508,12 +517,8 @@ fn changes_of_many_rows_are_meant() {
         ("DELETE FROM account wher id = 1", "near 'id = 1'"),
         ("DELETE FROM account WHERE owner = 'a' LIMIT 1", "LIMIT"),
         (
-            "UPDATE account SET id = 5 WHERE id = 1",
-            "belongs to another shard",
-        ),
-        (
             "UPDATE account SET id = id + 3 WHERE id = 1",
-            "belongs to another shard",
+            "may belong to another shard",
         ),
         (
             "UPDATE currency c JOIN account a ON a.owner = c.code SET c.code = 'x'",
@@ -549,13 +554,14 @@ fn sessions_functions_and_names_are_those_of_one_database() {
         only("/* SHARDINGSPHERE_HINT: DATA_SOURCE_NAME=ds_2 */CALL p()"),
         "ds_2: CALL p()"
     );
-    for sql in [
-        "SELECT FOUND_ROWS()",
-        "LOCK TABLES account WRITE",
-        "SHOW TABLE STATUS LIKE 'account'",
-    ] {
-        assert_eq!(plan(&planner, sql, &[]).unwrap_err().number, 1235, "{sql}");
-    }
+    assert_eq!(
+        only("SELECT ROW_COUNT() n, @@session.identity i"),
+        "ds_0: SELECT (0) n, 77 i"
+    );
+    assert_eq!(
+        only("LOCK TABLES account WRITE, bank.person p READ LOCAL"),
+        "ds_0: LOCK TABLES `account` WRITE, person p READ LOCAL"
+    );
     assert!(plan(&planner, "SELECT 1; DELETE FROM account", &[]).is_err());
     assert!(
         plan(&planner, "CREATE USER a", &[])
@@ -599,8 +605,15 @@ fn definitions_reach_every_part() {
         parts(&plan(&planner, "SHOW TABLES LIKE 'ticket'", &[]).unwrap()).len(),
         3
     );
+    assert_eq!(
+        parts(&plan(&planner, "DROP TABLE log, person", &[]).unwrap()),
+        [
+            "ds_1: DROP TABLE log_2026",
+            "ds_1: DROP TABLE log_2027",
+            "ds_0: DROP TABLE  person"
+        ]
+    );
     for sql in [
-        "DROP TABLE account, person",
         "CREATE TABLE x LIKE account",
         "ALTER TABLE account RENAME TO b",
         "CREATE VIEW v AS SELECT * FROM account",

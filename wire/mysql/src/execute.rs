@@ -77,6 +77,33 @@ pub fn read_statement(payload: &[u8]) -> Result<u32, Malformed> {
     Ok(reader.number(4)? as u32)
 }
 
+/// Parses a row of the binary protocol, whose values have the same encoding as parameters. `types`
+/// holds each column's type code and whether it is unsigned.
+///
+/// # Errors
+///
+/// Returns an error if the payload does not match the types.
+pub fn read_binary_row(payload: &[u8], types: &[(u8, bool)]) -> Result<Vec<Parameter>, Malformed> {
+    let mut reader = Reader::new("row", payload);
+    reader.take(1)?;
+    // The first two bits of the NULL bitmap are reserved.
+    let nulls = reader.take((types.len() + 2).div_ceil(8))?;
+    let value = |(at, &(kind, is_unsigned)): (usize, &(u8, bool))| {
+        let is_null = nulls[(at + 2) / 8] >> ((at + 2) % 8) & 1 != 0;
+        let value = if is_null {
+            None
+        } else {
+            Some(reader.value(kind)?.to_vec())
+        };
+        Ok(Parameter {
+            kind,
+            is_unsigned,
+            value,
+        })
+    };
+    types.iter().enumerate().map(value).collect()
+}
+
 /// A COM_STMT_FETCH request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fetch {

@@ -21,7 +21,7 @@ pub mod rsa;
 pub use bulk::Bulk;
 pub use command::Command;
 pub use commands::{Commands, Passage};
-pub use execute::{Execute, Fetch, Kind, Parameter, Prepared, read_statement};
+pub use execute::{Execute, Fetch, Kind, Parameter, Prepared, read_binary_row, read_statement};
 pub use greeting::{Capabilities, Greeting};
 pub use login::{ChangeUser, Login};
 pub use packet::{PAYLOAD_BYTES_MAX, write_packet};

@@ -284,7 +284,7 @@ pub fn read_column_count(payload: &[u8]) -> Result<usize, Malformed> {
     let mut reader = Reader::new("number of columns", payload);
     let count = reader.counted_number()?;
     match usize::try_from(count) {
-        Ok(count) if count <= 4096 && reader.is_empty() => Ok(count),
+        Ok(count) if count <= usize::from(u16::MAX) && reader.is_empty() => Ok(count),
         _ => reader.fail(),
     }
 }

@@ -23,6 +23,10 @@ use crate::packets::{MESSAGE_BYTES_MAX, Packets};
 /// Statement that enables session state tracking, so that the server reports changes of variables,
 /// schema and transaction state.
 const TRACK: &[u8] = b"SET SESSION session_track_system_variables = '*', session_track_schema = ON, session_track_transaction_info = 'STATE'";
+
+/// Statement without which MySQL rejects temporary tables in an XA transaction. It requires the
+/// SESSION_VARIABLES_ADMIN privilege, and everything else works without it.
+const KEEP_BRANCHES: &str = "SET xa_detach_on_prepare = OFF";
 /// Timeout for statements that the proxy issues itself. The connection is abandoned when it
 /// expires.
 const CONTROL_WITHIN: Duration = Duration::from_secs(15);
@@ -77,7 +81,7 @@ impl BackendError {
 pub(crate) struct Kind {
     /// Client capability flags that affect the semantics of statements.
     capabilities: u32,
-    charset: u8,
+    pub(crate) charset: u8,
 }
 
 impl Kind {
@@ -120,6 +124,8 @@ pub(crate) struct Backend {
     pub(crate) id: u32,
     pub(crate) kind: Kind,
     pub(crate) variables: Arc<Variables>,
+    /// The `SET` statement for the session variables of the data source's URL, if there are any.
+    initial_variables: Option<Vec<u8>>,
     /// Number of outstanding responses.
     pub(super) awaited: usize,
     /// Statement that starts a transaction, to be sent with the next command.
@@ -133,6 +139,8 @@ pub(crate) struct Backend {
     pub(crate) commits_itself: bool,
     /// Transaction state string, as reported by session state tracking.
     pub(crate) transaction: Vec<u8>,
+    /// Whether the session has run `LOCK TABLES` here. MySQL stops reporting the locks after DDL.
+    pub(crate) is_locked: bool,
     /// Names and values of the variables that recent statements changed.
     pub(crate) changed: Vec<(Vec<u8>, Vec<u8>)>,
     statements: Statements,
@@ -188,8 +196,16 @@ impl Backend {
             attributes: b"\x0c_client_name\x05diwan".to_vec(),
             ..Login::default()
         };
-        let entered = enter(source, stream, &greeting, login).await;
-        let (line, _) = entered.map_err(told)?;
+        let (line, _) = match enter(source, stream, &greeting, login).await {
+            Err(LoginError::NeedsTls) => {
+                let secure = source
+                    .with_tls()
+                    .ok_or_else(|| told(LoginError::NeedsTls))?;
+                return Box::pin(Self::connect(number, &secure, kind)).await;
+            }
+            entered => entered.map_err(told)?,
+        };
+        let assignments = Some(source.session_variables.as_bytes()).filter(|it| !it.is_empty());
         let mut backend = Self {
             packets: Packets::new(line.into_duplex()),
             source: number,
@@ -197,6 +213,7 @@ impl Backend {
             id: greeting.connection,
             kind,
             variables: Arc::default(),
+            initial_variables: assignments.map(|it| joined(&[b"SET ", it])),
             awaited: 0,
             before: None,
             beginning: None,
@@ -204,6 +221,7 @@ impl Backend {
             is_broken: false,
             commits_itself: true,
             transaction: Vec::new(),
+            is_locked: false,
             changed: Vec::new(),
             statements: Statements::default(),
             schema_version: 0,
@@ -212,8 +230,23 @@ impl Backend {
             permit: None,
             command_bytes_max: usize::MAX,
         };
-        backend.control(&[TRACK]).await?;
+        backend.initialise().await?;
         Ok(backend)
+    }
+
+    async fn initialise(&mut self) -> Result<(), BackendError> {
+        let all: Vec<Vec<u8>> = self
+            .initial_variables
+            .iter()
+            .cloned()
+            .chain([TRACK.to_vec()])
+            .collect();
+        self.control(&all).await?;
+        if let Err(error @ BackendError::Lost { .. }) = self.control(&[KEEP_BRANCHES]).await {
+            return Err(error);
+        }
+        self.changed.clear();
+        Ok(())
     }
 
     pub(super) fn lost(&mut self, why: impl ToString) -> BackendError {
@@ -237,6 +270,7 @@ impl Backend {
     pub(crate) fn is_clean(&self) -> bool {
         self.is_answered()
             && self.before.is_none()
+            && !self.is_locked
             && self.transaction.iter().all(|letter| *letter == b'_')
     }
 
@@ -247,7 +281,7 @@ impl Backend {
 
     /// Returns whether `LOCK TABLES` is in effect.
     pub(crate) fn has_locked_tables(&self) -> bool {
-        self.transaction.contains(&b'L')
+        self.is_locked || self.transaction.contains(&b'L')
     }
 
     /// Returns whether the idle connection is still open and has received no unexpected data.
@@ -263,6 +297,7 @@ impl Backend {
     /// Releases the buffers and marks the connection as idle.
     pub(crate) fn rest(&mut self) {
         self.packets.rest();
+        self.changed.clear();
         self.idle_since = Instant::now();
     }
 
@@ -443,17 +478,23 @@ impl Backend {
         })
     }
 
-    /// Runs an internal query and returns all rows in text format.
-    pub(crate) async fn rows(
+    /// Runs an internal query, and calls `visit` with the column names and each row in text format.
+    pub(crate) async fn each_row(
         &mut self,
         sql: &[u8],
-    ) -> Result<Vec<Vec<Option<Vec<u8>>>>, BackendError> {
+        mut visit: impl FnMut(&[String], Vec<Option<Vec<u8>>>),
+    ) -> Result<(), BackendError> {
         self.send_query(sql).await?;
-        let mut rows = Vec::new();
-        if let ResponseStart::Columns(_) = self.answer().await? {
+        if let ResponseStart::Columns(definitions) = self.answer().await? {
+            let name = |payload: &Bytes| {
+                String::from_utf8_lossy(&Column::read(payload, false).unwrap_or_default().name)
+                    .into_owned()
+            };
+            let names: Vec<String> = definitions.iter().map(name).collect();
             while let Row::Row(row) = self.row().await? {
                 let values = read_text_row(&row).map_err(|malformed| self.malformed(&malformed))?;
-                rows.push(
+                visit(
+                    &names,
                     values
                         .into_iter()
                         .map(|it| it.map(<[u8]>::to_vec))
@@ -461,7 +502,24 @@ impl Backend {
                 );
             }
         }
+        Ok(())
+    }
+
+    /// Runs an internal query and returns all rows in text format.
+    pub(crate) async fn rows(
+        &mut self,
+        sql: &[u8],
+    ) -> Result<Vec<Vec<Option<Vec<u8>>>>, BackendError> {
+        let mut rows = Vec::new();
+        self.each_row(sql, |_, row| rows.push(row)).await?;
         Ok(rows)
+    }
+
+    /// Runs an internal query and returns its first value, if that is a number.
+    pub(crate) async fn number(&mut self, sql: &[u8]) -> Result<Option<u64>, BackendError> {
+        let rows = self.rows(sql).await?;
+        let value = rows.first().and_then(|row| row.first()?.as_deref());
+        Ok(value.and_then(|bytes| std::str::from_utf8(bytes).ok()?.parse().ok()))
     }
 
     /// Returns the value of column `name` in the first row of a query, or `None` if there is no
@@ -469,21 +527,13 @@ impl Backend {
     pub(crate) async fn column(
         &mut self,
         sql: &[u8],
-        name: &[u8],
+        name: &str,
     ) -> Result<Option<Option<Vec<u8>>>, BackendError> {
-        self.send_query(sql).await?;
         let mut found = None;
-        if let ResponseStart::Columns(definitions) = self.answer().await? {
-            let named = |payload: &Bytes| Column::read(payload, false).map(|column| column.name);
-            let at = definitions
-                .iter()
-                .position(|payload| named(payload).as_deref() == Some(name));
-            while let Row::Row(row) = self.row().await? {
-                let values = read_text_row(&row).map_err(|malformed| self.malformed(&malformed))?;
-                let value = at.and_then(|at| values.get(at).copied().flatten());
-                found.get_or_insert_with(|| value.map(<[u8]>::to_vec));
-            }
-        }
+        let visit = |names: &[String], row: Vec<Option<Vec<u8>>>| {
+            found.get_or_insert_with(|| names.iter().zip(row).find(|(own, _)| *own == name)?.1);
+        };
+        self.each_row(sql, visit).await?;
         Ok(found)
     }
 
@@ -526,7 +576,16 @@ impl Backend {
         self.finish_control(1).await?;
         self.statements.clear();
         self.variables = Arc::default();
-        self.control(&[TRACK]).await
+        // MySQL resets the character set to the server's default instead of the login's. If the
+        // server rejects this collation, it has also used its default at login.
+        let id = self.kind.charset;
+        let names = format!(
+            "SET character_set_client = {id}, character_set_results = {id}, collation_connection = {id}"
+        );
+        match self.control(&[names]).await {
+            Ok(()) | Err(BackendError::Server(_)) => self.initialise().await,
+            Err(error) => Err(error),
+        }
     }
 
     /// Prepares a statement, or returns it from the connection's cache.
@@ -564,9 +623,13 @@ impl Backend {
     pub(crate) fn expect_schema(&mut self, version: u64) {
         if self.schema_version != version {
             self.schema_version = version;
-            for statement in self.statements.clear() {
-                self.close_statement(statement);
-            }
+            self.close_statements();
+        }
+    }
+
+    pub(crate) fn close_statements(&mut self) {
+        for statement in self.statements.clear() {
+            self.close_statement(statement);
         }
     }
 }

@@ -9,4 +9,4 @@ mod variables;
 pub(crate) use connection::{Backend, BackendError, Kind, ResponseStart, Row};
 pub(crate) use pool::Pool;
 pub use pool::PoolCounts;
-pub(crate) use variables::{Variables, joined, quoted};
+pub(crate) use variables::{Variables, joined};

@@ -8,6 +8,9 @@ use bytes::Bytes;
 /// is enough for a few hundred connections.
 const STATEMENTS_MAX: usize = 40;
 
+/// Size above which only one statement is cached, in bytes. Such statements rarely repeat.
+const LARGE_BYTES: usize = 16 << 10;
+
 /// A statement prepared on a server.
 #[derive(Clone, Debug)]
 pub(crate) struct Statement {
@@ -34,7 +37,13 @@ impl Statements {
 
     /// Adds a statement and returns the ID of the evicted one, which the caller must close.
     pub(crate) fn add(&mut self, sql: &[u8], statement: Statement) -> Option<u32> {
-        let oldest = if self.known.len() >= STATEMENTS_MAX {
+        let large = self
+            .known
+            .iter()
+            .find(|(known, _)| known.len() > LARGE_BYTES);
+        let oldest = if large.is_some() && sql.len() > LARGE_BYTES {
+            large
+        } else if self.known.len() >= STATEMENTS_MAX {
             self.known.iter().min_by_key(|(_, (_, used))| *used)
         } else {
             None

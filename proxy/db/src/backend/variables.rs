@@ -17,7 +17,10 @@ pub(crate) struct Variables {
 
 /// Returns whether the proxy manages this variable itself.
 fn is_own(name: &[u8]) -> bool {
-    name == b"autocommit" || name.starts_with(b"session_track_")
+    matches!(
+        name,
+        b"autocommit" | b"last_insert_id" | b"identity" | b"insert_id"
+    ) || name.starts_with(b"session_track_")
 }
 
 /// Returns true for the read-only session variables that a server updates by itself. It reports
@@ -51,7 +54,7 @@ pub(crate) fn joined(parts: &[&[u8]]) -> Vec<u8> {
 }
 
 /// Returns an SQL string literal that has the same meaning under every `sql_mode`.
-pub(crate) fn quoted(value: &[u8]) -> Vec<u8> {
+fn quoted(value: &[u8]) -> Vec<u8> {
     if value.contains(&b'\\') || value.contains(&b'\'') {
         return joined(&[b"x'", hex::encode(value).as_bytes(), b"'"]);
     }
@@ -67,7 +70,7 @@ impl Variables {
         let literal = match value {
             // Session tracking reports NULL as an empty string, which is not a valid character set
             // name.
-            b"" if name == b"character_set_results" => b"NULL".to_vec(),
+            b"" | b"NULL" if name == b"character_set_results" => b"NULL".to_vec(),
             value if is_number(value) => value.to_vec(),
             value => quoted(value),
         };
@@ -91,6 +94,23 @@ impl Variables {
         let mut rest = self.clone();
         rest.system.remove(name);
         Some(rest)
+    }
+
+    /// Returns the literal of a system variable that the session has set.
+    pub(crate) fn system(&self, name: &str) -> Option<&[u8]> {
+        self.system.get(name.as_bytes()).map(|literal| &**literal)
+    }
+
+    /// Returns a copy in which a system variable has this literal.
+    pub(crate) fn with(&self, name: &str, literal: impl Into<Vec<u8>>) -> Self {
+        let mut changed = self.clone();
+        changed.system.insert(name.into(), literal.into());
+        changed
+    }
+
+    /// Returns the quoted names of the user variables.
+    pub(crate) fn user_names(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.user.keys()
     }
 
     /// Sets a user variable to a literal.

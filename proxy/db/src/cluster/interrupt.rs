@@ -45,7 +45,7 @@ impl Cluster {
         }
     }
 
-    async fn kill_query(
+    pub(crate) async fn kill_query(
         self: Arc<Self>,
         source: usize,
         connection: u32,

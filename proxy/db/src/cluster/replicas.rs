@@ -20,7 +20,7 @@ pub(crate) struct ReadPreference {
 /// The servers of a read-write splitting group, as data source indexes.
 #[derive(Debug)]
 pub(crate) struct Replicas {
-    primary: usize,
+    pub(super) primary: usize,
     pub(super) replicas: Vec<usize>,
     in_transaction: InTransaction,
     balancer: LoadBalancer,

@@ -8,8 +8,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::Cluster;
+use crate::DataSource;
 use crate::backend::{Backend, BackendError};
-use crate::xa::sweep;
+use crate::xa::{Logs, sweep};
 
 /// Interval between checks of a data source, unless its task is woken earlier.
 const PERIOD: Duration = Duration::from_secs(3);
@@ -20,6 +21,9 @@ const START_WITHIN: Duration = Duration::from_secs(10);
 /// Maximum replication lag at which a replica still serves reads, in seconds.
 const LAG_SECONDS_MAX: u64 = 5;
 
+/// `ER_SPECIFIC_ACCESS_DENIED_ERROR`, and `XAER_RMERR`, which MySQL 8 returns for the same cause.
+const RECOVER_DENIED: [u16; 2] = [1227, 1401];
+
 /// Health state of a data source.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
@@ -29,6 +33,10 @@ pub(crate) struct Health {
     /// Number of prepared branches that belong to another decision log, which this proxy must not
     /// resolve.
     pub(super) foreign: AtomicU64,
+    /// Whether the server of a replica does not report its lag.
+    is_lag_unknown: AtomicBool,
+    /// Whether the data source's account may not run `XA RECOVER`, although recovery needs it.
+    lacks_grant: AtomicBool,
 }
 
 impl Health {
@@ -38,6 +46,10 @@ impl Health {
 
     pub(crate) fn lag_seconds(&self) -> u64 {
         self.lag_seconds.load(Relaxed)
+    }
+
+    pub(crate) fn is_lag_unknown(&self) -> bool {
+        self.is_lag_unknown.load(Relaxed)
     }
 
     /// Returns whether the data source may serve reads.
@@ -89,6 +101,15 @@ impl Cluster {
         }
     }
 
+    /// Returns a description of the missing grant if two-phase commits on a data source could not
+    /// be recovered.
+    pub(crate) fn missing_grant(&self, source: usize) -> Option<String> {
+        let DataSource { name, user, .. } = &self.settings.sources[source];
+        self.health[source].lacks_grant.load(Relaxed).then(|| {
+            format!("the account of {name} cannot run XA RECOVER, which two-phase commit requires: GRANT XA_RECOVER_ADMIN ON *.* TO {user}")
+        })
+    }
+
     /// Checks a data source once and updates its health state.
     async fn look(&self, source: usize, backend: &mut Option<Backend>, look: u64) {
         let health = &self.health[source];
@@ -105,9 +126,11 @@ impl Cluster {
             *backend = None;
             // The pooled connections will be stale when the database recovers.
             self.pool.close_idle(source);
+            self.scratch.close_idle(source);
         }
         if source == 0 {
             self.pool.tidy();
+            self.scratch.tidy();
             if let Some(logs) = &self.logs {
                 logs.tidy();
             }
@@ -128,65 +151,90 @@ impl Cluster {
                 Backend::connect(source, settings, Self::own_kind()).await?
             }
         };
-        let health = &self.health[source];
-        let is_replica = self.logical_name(source).is_none();
-        if is_replica {
-            health.lag_seconds.store(lag(&mut backend).await?, Relaxed);
+        if self.settings.sources[source].is_replica {
+            self.measure_lag(&mut backend).await?;
         } else if let Some(logs) = &self.logs {
-            let swept = sweep(logs, &mut backend).await?;
-            let counters = &self.counters;
-            counters.committed_late.fetch_add(swept.committed, Relaxed);
-            counters
-                .rolled_back_late
-                .fetch_add(swept.rolled_back, Relaxed);
-            counters.lost.fetch_add(swept.lost, Relaxed);
-            counters.unconfirmed.fetch_add(swept.unconfirmed, Relaxed);
-            counters.inherited.fetch_add(swept.inherited, Relaxed);
-            if health.foreign.swap(swept.foreign, Relaxed) < swept.foreign {
-                tracing::warn!(
-                    database = self.settings.sources[source].name,
-                    branches = swept.foreign,
-                    "database has prepared transactions of a proxy with a different decision \
-                     log; run `diwan db tx list` to see them"
-                );
-            }
+            self.recover(logs, &mut backend).await?;
         }
         if is_new || look.is_multiple_of(SCHEMA_PERIODS) {
-            let found = backend.rows(b"SELECT @@max_allowed_packet").await?;
-            let found = found.first().and_then(|row| row.first()?.as_deref());
-            let found = found.and_then(|bytes| std::str::from_utf8(bytes).ok()?.parse().ok());
-            let bytes_max = found.unwrap_or(usize::MAX);
+            let found = backend.number(b"SELECT @@max_allowed_packet").await?;
+            let bytes_max = found.map_or(usize::MAX, |bytes| bytes as usize);
             self.pool.limit_commands(source, bytes_max);
+            self.scratch.limit_commands(source, bytes_max);
             self.read_schema(&mut backend).await?;
         }
         *kept = Some(backend);
         Ok(())
     }
-}
 
-/// Returns the replication lag in seconds. Returns 0 if the server is not a replica or rejects the
-/// status query.
-async fn lag(backend: &mut Backend) -> Result<u64, BackendError> {
-    let told = backend.column(b"SHOW SLAVE STATUS", b"Seconds_Behind_Master");
-    let told = match told.await {
+    async fn recover(&self, logs: &Logs, backend: &mut Backend) -> Result<(), BackendError> {
+        let (source, swept) = (backend.source, sweep(logs, backend).await);
+        let health = &self.health[source];
+        let is_denied = swept.as_ref().is_err_and(|error| {
+            error
+                .number()
+                .is_some_and(|it| RECOVER_DENIED.contains(&it))
+        });
+        // With one primary, every commit has a single phase and leaves nothing to recover.
+        let lacks_grant = is_denied && self.settings.primaries().count() > 1;
+        if !health.lacks_grant.swap(lacks_grant, Relaxed)
+            && let Some(problem) = self.missing_grant(source)
+        {
+            tracing::error!("the proxy is not ready: {problem}");
+        }
+        if is_denied {
+            return Ok(());
+        }
+        let swept = swept?;
+        let counters = &self.counters;
+        counters.committed_late.fetch_add(swept.committed, Relaxed);
+        counters
+            .rolled_back_late
+            .fetch_add(swept.rolled_back, Relaxed);
+        counters.lost.fetch_add(swept.lost, Relaxed);
+        counters.unconfirmed.fetch_add(swept.unconfirmed, Relaxed);
+        counters.inherited.fetch_add(swept.inherited, Relaxed);
+        if health.foreign.swap(swept.foreign, Relaxed) < swept.foreign {
+            tracing::warn!(
+                database = self.settings.sources[source].name,
+                branches = swept.foreign,
+                "database has prepared transactions of a proxy with a different decision \
+                     log; run `diwan db tx list` to see them"
+            );
+        }
+
+        Ok(())
+    }
+
+    /// Updates the lag of a replica. A replica whose lag is unknown continues to serve reads.
+    async fn measure_lag(&self, backend: &mut Backend) -> Result<(), BackendError> {
+        let mut lag = backend
+            .column(b"SHOW SLAVE STATUS", "Seconds_Behind_Master")
+            .await;
         // MySQL 8.4 and later support only the new name of the statement.
-        Err(BackendError::Server(_)) => {
-            let told = backend.column(b"SHOW REPLICA STATUS", b"Seconds_Behind_Source");
-            told.await
+        if lag
+            .as_ref()
+            .is_err_and(|error| error.number() == Some(1064))
+        {
+            lag = backend
+                .column(b"SHOW REPLICA STATUS", "Seconds_Behind_Source")
+                .await;
         }
-        told => told,
-    };
-    match told {
-        Ok(None) => Ok(0),
-        Ok(Some(None)) => Ok(u64::MAX),
-        Ok(Some(Some(seconds))) => {
-            let seconds = String::from_utf8_lossy(&seconds).parse();
-            Ok(seconds.unwrap_or(u64::MAX))
+        let seconds = match lag {
+            Ok(Some(seconds)) => Ok(seconds
+                .and_then(|it| String::from_utf8_lossy(&it).parse().ok())
+                .unwrap_or(u64::MAX)),
+            Ok(None) => Err("the server reports no replication".to_owned()),
+            Err(BackendError::Server(error)) => Err(error.to_string()),
+            Err(error) => return Err(error),
+        };
+        let health = &self.health[backend.source];
+        if !health.is_lag_unknown.swap(seconds.is_err(), Relaxed)
+            && let Err(why) = &seconds
+        {
+            tracing::warn!(database = %backend.name, why, "cannot read the lag of a replica; it serves reads even if it is out of date");
         }
-        Err(BackendError::Server(error)) => {
-            tracing::debug!(database = %backend.name, %error, "failed to read the replication lag; assuming none");
-            Ok(0)
-        }
-        Err(error) => Err(error),
+        health.lag_seconds.store(seconds.unwrap_or(0), Relaxed);
+        Ok(())
     }
 }

@@ -55,13 +55,29 @@ pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) ->
     let mut groups = Vec::new();
     for entry in entries {
         let text = |key: &str| entry.node.get(key).map(text_of).unwrap_or_default();
+        // The names are in `props` in 5.1, and in `staticStrategy` in 5.2 and 5.3.
+        let holders = [
+            Some(&entry.node),
+            entry.node.get("staticStrategy"),
+            entry.node.get("props"),
+        ];
+        let find = |keys: [&str; 3]| {
+            holders
+                .iter()
+                .flatten()
+                .find_map(|node| keys.iter().find_map(|key| node.get(key)))
+        };
         let mut wrong = |text: String| {
             problem(
                 entry.line,
                 format!("dataSourceGroups.{}: {text}", entry.key),
             );
         };
-        let replicas: Vec<String> = match entry.node.get("readDataSourceNames") {
+        let replicas: Vec<String> = match find([
+            "readDataSourceNames",
+            "read-data-source-names",
+            "replicaDataSourceNames",
+        ]) {
             Some(Node {
                 value: Value::Text(names),
                 ..
@@ -76,9 +92,15 @@ pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) ->
                 .map(text_of)
                 .collect(),
         };
-        let primary = text("writeDataSourceName");
+        let primary = find([
+            "writeDataSourceName",
+            "write-data-source-name",
+            "primaryDataSourceName",
+        ])
+        .map(text_of)
+        .unwrap_or_default();
         if primary.is_empty() || replicas.is_empty() {
-            wrong("writeDataSourceName and readDataSourceNames are required".into());
+            wrong("writeDataSourceName and readDataSourceNames are required; the discovery of servers is not supported".into());
             continue;
         }
         let in_transaction = match &*text("transactionalReadQueryStrategy") {
@@ -97,19 +119,28 @@ pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) ->
                 let node = rule.get("loadBalancers").and_then(|all| all.get(name));
                 let kind = node.and_then(|node| node.get("type")).map(text_of);
                 let props = node.and_then(|node| node.get("props"));
-                match kind.as_deref() {
-                    Some("ROUND_ROBIN") => LoadBalancer::RoundRobin,
-                    Some("RANDOM") => LoadBalancer::Random,
-                    Some("WEIGHT") => {
+                // Before 5.4, a prefix of the type selected the routing of reads in a transaction.
+                let kind = kind.unwrap_or_default().to_ascii_uppercase();
+                match kind
+                    .trim_start_matches("TRANSACTION_")
+                    .trim_start_matches("FIXED_REPLICA_")
+                {
+                    "ROUND_ROBIN" => LoadBalancer::RoundRobin,
+                    "RANDOM" => LoadBalancer::Random,
+                    "WEIGHT" => {
                         let weight = |name: &String| {
                             let text = props.and_then(|props| props.get(name)).map(text_of);
-                            text.and_then(|text| text.parse().ok()).unwrap_or(0)
+                            text.and_then(|text| text.parse::<f64>().ok())
+                                .map_or(0, |weight| weight.ceil() as u32)
                         };
                         let weights: Vec<u32> = replicas.iter().map(weight).collect();
                         if weights.iter().all(|weight| *weight == 0) {
                             wrong(format!("loadBalancers.{name}.props has no weight"));
                         }
                         LoadBalancer::Weighted(weights)
+                    }
+                    "" if node.is_none() && rule.get("loadBalancers").is_none() => {
+                        LoadBalancer::RoundRobin
                     }
                     _ => {
                         wrong(format!("unknown load balancer {name}"));

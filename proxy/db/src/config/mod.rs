@@ -1,6 +1,8 @@
 //! The supported subset of ShardingSphere's configuration. Source:
 //! apache/shardingsphere:proxy/bootstrap/src/main/resources/conf
 
+mod authority;
+mod database;
 mod groups;
 mod reader;
 mod url;
@@ -23,8 +25,19 @@ pub struct Diagnostic {
     pub line: u32,
     /// Description of the problem.
     pub text: String,
-    /// Whether the problem prevents the proxy from starting.
-    pub is_fatal: bool,
+    /// The consequence of the problem.
+    pub severity: Severity,
+}
+
+/// The consequence of a [`Diagnostic`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// An option of Java's driver or connection pool that the proxy does not need.
+    Note,
+    /// A setting that has no effect, although it has one in ShardingSphere.
+    Warning,
+    /// A problem that prevents the proxy from starting.
+    Error,
 }
 
 impl fmt::Display for Diagnostic {
@@ -42,12 +55,25 @@ pub struct User {
     pub password: String,
     /// Whether the user may kill the sessions of other users.
     pub is_admin: bool,
+    /// Names of the logical databases that the user may use, or `None` for all.
+    pub databases: Option<Vec<String>>,
+}
+
+impl User {
+    /// Returns whether the user may use a logical database.
+    #[must_use]
+    pub fn may_use(&self, database: &str) -> bool {
+        self.databases
+            .as_ref()
+            .is_none_or(|all| all.iter().any(|name| name.eq_ignore_ascii_case(database)))
+    }
 }
 
 /// Connection settings of a database server.
 #[derive(Clone, Debug)]
 pub struct DataSource {
-    /// Name of the data source in the configuration.
+    /// Name of the data source in the configuration. If several logical databases use the same
+    /// name, it has the form `DATABASE.NAME`.
     pub name: String,
     /// Server address as `HOST:PORT`.
     pub address: String,
@@ -63,6 +89,12 @@ pub struct DataSource {
     pub server_key: ServerKey,
     /// Maximum number of pooled connections to the server.
     pub connections_max: usize,
+    /// Whether a login may use TLS if the server requires the full password.
+    pub allows_tls: bool,
+    /// Assignments of session variables for each new connection, or an empty string.
+    pub session_variables: String,
+    /// Whether the data source is a replica in a read-write splitting group.
+    pub is_replica: bool,
 }
 
 /// Source of the server's public key, used when the server requires the full password over a
@@ -89,42 +121,67 @@ pub enum TransactionKind {
     Local,
 }
 
+/// Limits on the rows that one query may copy into temporary tables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Budget {
+    /// Maximum number of rows.
+    pub rows: u64,
+    /// Maximum size of the rows, in bytes.
+    pub bytes: u64,
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self {
+            rows: 20_000_000,
+            bytes: 2 << 30,
+        }
+    }
+}
+
+/// A database as clients see it.
+#[derive(Clone, Debug)]
+pub struct LogicalDatabase {
+    /// Name that clients use.
+    pub name: String,
+    /// The name that the rules use for each data source, and its index in [`Settings::sources`].
+    /// Never empty.
+    pub sources: Vec<(String, usize)>,
+    /// Read-write splitting groups. Rules treat each group as one data source.
+    pub groups: Vec<Group>,
+    /// Routing rules.
+    pub rules: Rules,
+}
+
 /// Parsed configuration of a proxy.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Logical database name that clients use.
-    pub database: String,
-    /// Data sources in configuration order. Never empty.
+    /// The logical databases. Never empty.
+    pub databases: Vec<LogicalDatabase>,
+    /// The data sources of all logical databases, in configuration order.
     pub sources: Vec<DataSource>,
-    /// Read-write splitting groups. Rules treat each group as one data source.
-    pub groups: Vec<Group>,
-    /// Sharding rules, or `None` if all traffic is relayed to a single database.
-    pub rules: Option<Rules>,
+    /// Whether each client has its own connection to the only data source.
+    pub is_relay: bool,
     /// Commit protocol for transactions across databases.
     pub transactions: TransactionKind,
     /// Accounts that may log in to the proxy.
     pub users: Vec<User>,
+    /// Limits for queries that combine the rows of several shards on one server.
+    pub budget: Budget,
 }
 
 impl Settings {
     /// Enables connection pooling even if there is only one database.
     #[must_use]
-    pub fn pooled(mut self) -> Self {
-        let name = &self.sources[0].name;
-        self.rules
-            .get_or_insert_with(|| Rules::read(&[], &[name]).0);
-        self
-    }
-
-    pub(crate) fn is_replica(&self, name: &str) -> bool {
-        let mut replicas = self.groups.iter().flat_map(|group| &group.replicas);
-        replicas.any(|replica| replica == name)
+    pub fn pooled(self) -> Self {
+        Self {
+            is_relay: false,
+            ..self
+        }
     }
 
     /// Returns the indexes of the data sources that are not replicas.
     pub(crate) fn primaries(&self) -> impl Iterator<Item = usize> {
-        let sources = self.sources.iter().enumerate();
-        let own = sources.filter(|(_, source)| !self.is_replica(&source.name));
-        own.map(|(number, _)| number)
+        (0..self.sources.len()).filter(|&number| !self.sources[number].is_replica)
     }
 }

@@ -1,87 +1,109 @@
-use std::collections::BTreeSet;
+//! Loading of the configuration files. The keys of ShardingSphere-Proxy 5.0 to 5.5 are accepted.
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use diwan_document::{Node, TAG, Value, parse};
-use diwan_sharding::Rules;
+use diwan_document::{Entry, Node, TAG, Value, parse};
 
-use super::groups::{Group, read_groups};
-use super::url::{place, server_key_of, tls_of};
-use super::{DataSource, Diagnostic, ServerKey, Settings, TransactionKind, User};
+use super::authority::Mapping;
+use super::database::Section;
+use super::{Budget, Diagnostic, Settings, Severity, TransactionKind, User};
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
+
 /// Top-level ShardingSphere keys that are accepted but ignored.
-const WITHOUT_EFFECT: [&str; 4] = ["mode", "logging", "sqlParser", "props"];
-/// Rules that have no effect with a single database.
-const PLAIN_RULES: [&str; 2] = ["SINGLE", "BROADCAST"];
-/// Default `maxPoolSize` of a data source.
-const CONNECTIONS_MAX: usize = 50;
+const WITHOUT_EFFECT: [&str; 10] = [
+    "mode",
+    "logging",
+    "sqlParser",
+    "sqlTranslator",
+    "sqlFederation",
+    "globalClock",
+    "governance",
+    "scaling",
+    "labels",
+    "cdc",
+];
+
+/// Rules of `server.yaml` before 5.3 that are accepted but ignored.
+const RULES_WITHOUT_EFFECT: [&str; 5] = [
+    "SQL_PARSER",
+    "SQL_TRANSLATOR",
+    "SQL_FEDERATION",
+    "LOGGING",
+    "GLOBAL_CLOCK",
+];
 
 #[derive(Default)]
-struct Reader {
+pub(super) struct Reader {
     problems: Vec<Diagnostic>,
-    database: Option<String>,
-    sources: Vec<DataSource>,
-    groups: Vec<Group>,
-    /// The `rules:` node and the file that contains it.
-    rules: Option<(PathBuf, Node)>,
+    /// The keys of each file that define a logical database.
+    pub(super) sections: Vec<Section>,
     transactions: TransactionKind,
-    users: Vec<User>,
+    pub(super) users: Vec<User>,
+    /// The databases of each user, or `None` if all users may use all databases.
+    pub(super) mappings: Option<Vec<Mapping>>,
+    budget: Budget,
 }
 
-/// Loads a configuration file, or a directory with `global.yaml` and one `database-*.yaml`.
+/// Loads a configuration file, or a directory with `global.yaml` and `database-*.yaml`.
 ///
 /// # Errors
 ///
-/// Returns all diagnostics if at least one of them is fatal.
+/// Returns all diagnostics if at least one of them is an error.
 pub fn load(path: &Path) -> Result<(Settings, Vec<Diagnostic>), Vec<Diagnostic>> {
     let mut reader = Reader::default();
     for file in reader.files(path) {
         reader.file(&file);
     }
     if reader.users.is_empty() {
-        reader.problem(
-            path,
-            1,
-            "authority.users: at least one user is required",
-            true,
-        );
+        reader.error(path, 1, "authority.users: at least one user is required");
     }
-    if reader.sources.is_empty() {
-        reader.problem(
-            path,
-            1,
-            "dataSources: at least one data source is required",
-            true,
-        );
+    let (databases, sources) = reader.databases();
+    if sources.is_empty() {
+        reader.error(path, 1, "dataSources: at least one data source is required");
     }
-    let rules = reader.rules();
-    if reader.problems.iter().any(|problem| problem.is_fatal) {
+    reader.grant(&databases);
+    if reader
+        .problems
+        .iter()
+        .any(|problem| problem.severity == Severity::Error)
+    {
         return Err(reader.problems);
     }
-    let database = reader.database.unwrap_or_else(|| {
-        // Without `databaseName`, use the database name of the first data source.
-        reader.sources[0].database.clone()
-    });
     let settings = Settings {
-        database,
-        sources: reader.sources,
-        groups: reader.groups,
-        rules,
+        is_relay: sources.len() == 1 && databases[0].rules.is_plain(),
+        databases,
+        sources,
         transactions: reader.transactions,
         users: reader.users,
+        budget: reader.budget,
     };
     Ok((settings, reader.problems))
 }
 
 impl Reader {
-    fn problem(&mut self, file: &Path, line: u32, text: impl Into<String>, is_fatal: bool) {
+    pub(super) fn problem(
+        &mut self,
+        file: &Path,
+        line: u32,
+        text: impl Into<String>,
+        severity: Severity,
+    ) {
         self.problems.push(Diagnostic {
             file: file.display().to_string(),
             line,
             text: text.into(),
-            is_fatal,
+            severity,
         });
+    }
+
+    pub(super) fn error(&mut self, file: &Path, line: u32, text: impl Into<String>) {
+        self.problem(file, line, text, Severity::Error);
+    }
+
+    pub(super) fn ignored(&mut self, file: &Path, line: u32, key: &str) {
+        self.problem(file, line, format!("{key} is ignored"), Severity::Warning);
     }
 
     fn files(&mut self, path: &Path) -> Vec<PathBuf> {
@@ -102,11 +124,10 @@ impl Reader {
         files.retain(is_ours);
         files.sort();
         if files.is_empty() {
-            self.problem(
+            self.error(
                 path,
                 1,
                 "the directory contains neither global.yaml nor database-*.yaml",
-                true,
             );
         }
         files
@@ -117,89 +138,62 @@ impl Reader {
             Ok(metadata) if metadata.len() > FILE_BYTES_MAX => {
                 Err("the file is too large".to_owned())
             }
-            _ => fs::read_to_string(file).map_err(|error| error.to_string()),
+            // A comment may be in another encoding than UTF-8, such as GBK.
+            _ => fs::read(file)
+                .map_err(|error| error.to_string())
+                .and_then(|bytes| without_foreign_comments(&bytes)),
         };
         let root = match text.map(|text| parse(&text, true)) {
             Ok(Ok(root)) => root,
             Ok(Err(malformed)) => {
-                return self.problem(file, malformed.line, malformed.problem, true);
+                return self.error(file, malformed.line, malformed.problem);
             }
-            Err(why) => return self.problem(file, 1, why, true),
+            Err(why) => return self.error(file, 1, why),
         };
-        let Value::Map(entries) = &root.value else {
-            return self.problem(
+        // ShardingSphere ships example files that consist only of comments.
+        if !matches!(root.value, Value::Map(_) | Value::Null) {
+            return self.error(
                 file,
                 root.line,
                 "the top level of the file must be a mapping",
-                true,
             );
+        }
+        let mut section = Section {
+            file: file.to_owned(),
+            ..Section::default()
         };
-        for entry in entries {
+        for entry in entries(Some(&root)) {
             let node = &entry.node;
             match &*entry.key {
-                "databaseName" | "schemaName" => match self.database {
-                    None => self.database = Some(text_of(node)),
-                    Some(_) => self.problem(
-                        file,
-                        entry.line,
-                        "databaseName is set twice; only one logical database is supported",
-                        true,
-                    ),
-                },
-                "dataSources" => self.sources(file, node),
-                "rules" if self.rules.is_some() => {
-                    self.problem(file, entry.line, "rules are defined twice", true);
-                }
-                "rules" => self.rules = Some((file.to_owned(), node.clone())),
+                "databaseName" | "schemaName" => section.name = Some((entry.line, text_of(node))),
+                "dataSources" => self.sources(&mut section, node, root.get("dataSourceCommon")),
+                "dataSourceCommon" => {}
+                "rules" => node
+                    .items()
+                    .iter()
+                    .for_each(|rule| self.rule(&mut section, rule)),
                 "transaction" => self.transaction(file, node),
-                "authority" => self.authority(file, node),
-                key if WITHOUT_EFFECT.contains(&key) => {
-                    self.problem(file, entry.line, format!("{key} is ignored"), false);
-                }
-                key => self.problem(file, entry.line, format!("unknown key {key}"), true),
+                "authority" | "authentication" => self.authority(file, node),
+                "users" => self.users(file, node),
+                "props" => self.properties(file, entry),
+                key if WITHOUT_EFFECT.contains(&key) => self.ignored(file, entry.line, key),
+                key => self.error(file, entry.line, format!("unknown key {key}")),
             }
+        }
+        if section.name.is_some() || !section.sources.is_empty() || !section.rules.is_empty() {
+            self.sections.push(section);
         }
     }
 
-    fn sources(&mut self, file: &Path, node: &Node) {
-        let Value::Map(entries) = &node.value else {
-            return self.problem(file, node.line, "dataSources must be a mapping", true);
-        };
-        for entry in entries {
-            let of = |key: &str| entry.node.get(key).map(text_of).unwrap_or_default();
-            let url = of("url");
-            let mut problems = Vec::new();
-            let tls = tls_of(&url).unwrap_or_else(|why| {
-                problems.push(why);
-                None
-            });
-            let server_key = server_key_of(&url).unwrap_or_else(|why| {
-                problems.push(why);
-                ServerKey::Unknown
-            });
-            for why in problems {
-                let text = format!("dataSources.{}.url: {why}", entry.key);
-                self.problem(file, entry.line, text, true);
+    /// Reads an item of `rules`. Before 5.3, that list also held the global settings.
+    fn rule(&mut self, section: &mut Section, rule: &Node) {
+        match &*rule.get(TAG).map(text_of).unwrap_or_default() {
+            "AUTHORITY" => self.authority(&section.file, rule),
+            "TRANSACTION" => self.transaction(&section.file, rule),
+            tag if RULES_WITHOUT_EFFECT.contains(&tag) => {
+                self.ignored(&section.file, rule.line, &format!("!{tag}"))
             }
-            match place(&url) {
-                Some((address, database)) => self.sources.push(DataSource {
-                    tls,
-                    server_key,
-                    name: entry.key.clone(),
-                    address,
-                    database,
-                    user: of("username"),
-                    password: of("password"),
-                    connections_max: of("maxPoolSize").parse().unwrap_or(CONNECTIONS_MAX).max(1),
-                }),
-                None => {
-                    let text = format!(
-                        "dataSources.{}.url: expected jdbc:mysql://HOST:PORT/DATABASE",
-                        entry.key
-                    );
-                    self.problem(file, entry.line, text, true);
-                }
-            }
+            _ => section.rules.push(rule.clone()),
         }
     }
 
@@ -210,94 +204,63 @@ impl Reader {
             other => {
                 let text =
                     format!("transaction.defaultType: {other} is not supported; use XA or LOCAL");
-                return self.problem(file, node.line, text, true);
+                return self.error(file, node.line, text);
             }
         };
     }
 
-    /// Returns the planner's rules, or `None` if all traffic can be relayed to a single database.
-    fn rules(&mut self) -> Option<Rules> {
-        let (file, node) = match self.rules.take() {
-            Some(rules) => rules,
-            None if self.sources.len() <= 1 => return None,
-            // Without rules, each table is routed to the data source that contains it.
-            None => (
-                PathBuf::new(),
-                Node {
-                    line: 1,
-                    value: Value::Null,
-                },
-            ),
-        };
-        let kind = |rule: &Node| rule.get(TAG).map(text_of).unwrap_or_default();
-        let items = node.items();
-        let is_plain = |rule: &Node| PLAIN_RULES.contains(&&*kind(rule));
-        if self.sources.len() == 1 && items.iter().all(is_plain) {
-            return None;
-        }
-        let mut own = Vec::new();
-        for rule in items
-            .iter()
-            .filter(|rule| kind(rule) == "READWRITE_SPLITTING")
-        {
-            let problems = &mut own;
-            let groups = read_groups(rule, &mut |line, text| problems.push((line, text)));
-            self.groups.extend(groups);
-        }
-        for group in &self.groups {
-            for name in group.replicas.iter().chain([&group.primary]) {
-                if !self.sources.iter().any(|source| source.name == *name) {
-                    own.push((
-                        node.line,
-                        format!("{}: unknown data source {name}", group.name),
-                    ));
+    fn properties(&mut self, file: &Path, properties: &Entry) {
+        let mut others = Vec::new();
+        for entry in entries(Some(&properties.node)) {
+            let limit = match &*entry.key {
+                "federation-max-rows" => &mut self.budget.rows,
+                "federation-max-bytes" => &mut self.budget.bytes,
+                key => {
+                    others.push(key);
+                    continue;
                 }
+            };
+            match text_of(&entry.node).parse() {
+                Ok(number) => *limit = number,
+                Err(_) => self.error(
+                    file,
+                    entry.line,
+                    format!("props.{} must be a whole number", entry.key),
+                ),
             }
         }
-        for (line, text) in own {
-            self.problem(&file, line, text, true);
-        }
-        let names = logical_sources(&self.sources, &self.groups);
-        let names: Vec<&str> = names.iter().map(|name| &**name).collect();
-        let others: Vec<&Node> = items
-            .iter()
-            .filter(|rule| kind(rule) != "READWRITE_SPLITTING")
-            .collect();
-        let (rules, problems) = Rules::read(&others, &names);
-        for problem in problems {
-            self.problem(&file, problem.line, problem.text, problem.is_fatal);
-        }
-        Some(rules)
-    }
-
-    fn authority(&mut self, file: &Path, node: &Node) {
-        for user in node.get("users").map(Node::items).unwrap_or_default() {
-            let name = user.get("user").map(text_of).unwrap_or_default();
-            let (name, host) = name.rsplit_once('@').unwrap_or((&name, "%"));
-            if name.is_empty() {
-                self.problem(file, user.line, "authority.users: expected NAME@HOST", true);
-                continue;
-            }
-            self.users.push(User {
-                name: name.to_owned(),
-                host: host.to_owned(),
-                password: user.get("password").map(text_of).unwrap_or_default(),
-                is_admin: user.get("admin").map(text_of).as_deref() == Some("true"),
-            });
+        if !others.is_empty() {
+            self.problem(
+                file,
+                properties.line,
+                format!("these props are ignored: {}", others.join(", ")),
+                Severity::Warning,
+            );
         }
     }
 }
 
-/// Returns the names that rules can refer to: groups, and data sources outside any group.
-fn logical_sources(sources: &[DataSource], groups: &[Group]) -> Vec<String> {
-    let members: BTreeSet<&String> = groups
-        .iter()
-        .flat_map(|group| group.replicas.iter().chain([&group.primary]))
-        .collect();
-    let alone = sources.iter().map(|source| &source.name);
-    let alone = alone.filter(|name| !members.contains(name));
-    let names = groups.iter().map(|group| &group.name).chain(alone);
-    names.cloned().collect()
+/// Decodes a file as UTF-8, without the comments that are not valid in that encoding.
+fn without_foreign_comments(bytes: &[u8]) -> Result<String, String> {
+    let mut text = String::with_capacity(bytes.len());
+    for (number, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
+        let chunk = line.utf8_chunks().next();
+        let valid = chunk.as_ref().map_or("", |chunk| chunk.valid());
+        let is_comment = valid.trim_start().starts_with('#') || valid.contains(" #");
+        if valid.len() < line.len() && !is_comment {
+            return Err(format!("line {} is not valid UTF-8", number + 1));
+        }
+        text.extend([valid, "\n"]);
+    }
+    Ok(text)
+}
+
+/// Returns the entries of a mapping, or none if the node is something else.
+pub(super) fn entries(node: Option<&Node>) -> &[Entry] {
+    match node.map(|node| &node.value) {
+        Some(Value::Map(entries)) => entries,
+        _ => &[],
+    }
 }
 
 pub(super) fn text_of(node: &Node) -> String {
@@ -323,7 +286,7 @@ mod tests {
         fs::write(&file, text).unwrap();
         let (settings, problems) = load(folder.path()).unwrap();
         assert_eq!(
-            (&*settings.database, &*settings.sources[0].address),
+            (&*settings.databases[0].name, &*settings.sources[0].address),
             ("bank", "127.0.0.1:3411")
         );
         assert_eq!(
@@ -337,8 +300,41 @@ mod tests {
                 .ends_with("global.yaml:1: mode is ignored")
         );
 
-        assert!(settings.rules.is_none());
+        assert!(settings.is_relay);
         assert!(load(&folder.path().join("none.yaml")).is_err());
+    }
+
+    #[test]
+    fn a_directory_of_release_5_1_is_read() {
+        let folder = tempfile::tempdir().unwrap();
+        let database = |name: &str| {
+            format!(
+                "\u{feff}schemaName: {name}\r\ndataSources:\r\n  ds_0:\r\n    url: jdbc:mysql://db/{name}?serverTimezone=UTC\r\n    \
+                 username: root\r\n    maxLifetimeMilliseconds: 1800000\r\nrules: []\r\n"
+            )
+        };
+        let server = "rules:\n- !AUTHORITY\n  users: ['root@%:ro:ot', 'ann@:ann']\n  provider:\n    type: SCHEMA_PRIVILEGES_PERMITTED\n    \
+            props: {user-schema-mappings: 'root@%=shop, root@%=staff, ann@=shop'}\n- !TRANSACTION {defaultType: LOCAL}\n";
+        for (name, text) in [
+            ("server.yaml", server),
+            ("config-shop.yaml", &database("shop")),
+            ("config-staff.yaml", &database("staff")),
+            ("config-encrypt.yaml", "#schemaName: encrypt_db\n#\n"),
+            ("logback.xml", "<configuration/>"),
+        ] {
+            fs::write(folder.path().join(name), text).unwrap();
+        }
+        let (settings, problems) = load(folder.path()).unwrap();
+        let sources = settings.sources.iter().map(|source| &*source.name);
+        assert_eq!(Vec::from_iter(sources), ["shop.ds_0", "staff.ds_0"]);
+        let [root, ann] = &settings.users[..] else {
+            panic!("{:?}", settings.users);
+        };
+        assert_eq!((&*root.password, &*ann.host), ("ro:ot", "%"));
+        assert!(root.may_use("staff") && ann.may_use("shop") && !ann.may_use("staff"));
+        assert_eq!(settings.transactions, TransactionKind::Local);
+        assert!(problems.iter().all(|it| it.severity == Severity::Note));
+        assert!(problems.iter().any(|it| it.text.contains("serverTimezone")));
     }
 
     #[test]
@@ -358,13 +354,13 @@ mod tests {
         );
         fs::write(&file, &text).unwrap();
         let (settings, _) = load(&file).unwrap();
-        let group = &settings.groups[0];
+        let group = &settings.databases[0].groups[0];
         assert_eq!((&*group.name, &*group.primary), ("bank", "one"));
         assert_eq!(group.replicas, ["two", "three"]);
         assert_eq!(group.balancer, LoadBalancer::Weighted(vec![1, 2]));
         assert_eq!(settings.sources[2].connections_max, 7);
         assert_eq!(settings.transactions, TransactionKind::Local);
-        assert!(settings.rules.is_some());
+        assert!(!settings.is_relay);
 
         fs::write(&file, text.replace("[two, three]", "[two, four]")).unwrap();
         let problems = load(&file).unwrap_err();

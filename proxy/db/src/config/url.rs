@@ -10,7 +10,7 @@ use super::{DataSource, ServerKey};
 impl DataSource {
     /// Returns the settings of a single connection to the server of a JDBC URL.
     pub(crate) fn from_url(url: &str, user: &str, password: &str) -> Result<Self, String> {
-        let (address, database) = place(url).ok_or("the URL names no MySQL server")?;
+        let (address, database) = place(url).ok_or("expected jdbc:mysql://HOST:PORT/DATABASE")?;
         Ok(Self {
             name: database.clone(),
             address,
@@ -20,8 +20,85 @@ impl DataSource {
             tls: tls_of(url)?,
             server_key: server_key_of(url)?,
             connections_max: 1,
+            allows_tls: option(url, "useSSL") != Some("false")
+                && option(url, "sslMode").is_none_or(|mode| mode.eq_ignore_ascii_case("PREFERRED")),
+            session_variables: session_variables(url),
+            is_replica: false,
         })
     }
+
+    /// Returns the same data source with TLS, without verifying the server's certificate.
+    pub(crate) fn with_tls(&self) -> Option<Self> {
+        let tls = tls_of(&format!("jdbc:mysql://{}/?sslMode=REQUIRED", self.address)).ok()?;
+        Some(Self {
+            tls,
+            ..self.clone()
+        })
+    }
+}
+
+/// The URL options that the proxy applies.
+const OPTIONS: [&str; 7] = [
+    "sslMode",
+    "useSSL",
+    "serverSslCert",
+    "serverRSAPublicKeyFile",
+    "allowPublicKeyRetrieval",
+    "sessionVariables",
+    FORCE_TIME_ZONE,
+];
+const FORCE_TIME_ZONE: &str = "forceConnectionTimeZoneToSession";
+const TIME_ZONES: [&str; 2] = ["connectionTimeZone", "serverTimezone"];
+
+/// Returns the names of a URL's options that have no effect.
+pub(super) fn unused_options(url: &str) -> Vec<&str> {
+    let time_zones: &[&str] = if option(url, FORCE_TIME_ZONE) == Some("true") {
+        &TIME_ZONES
+    } else {
+        &[]
+    };
+    let is_used = |name: &str| {
+        OPTIONS
+            .iter()
+            .chain(time_zones)
+            .any(|used| used.eq_ignore_ascii_case(name))
+    };
+    let options = url
+        .split_once('?')
+        .map_or("", |(_, options)| options)
+        .split('&');
+    let names = options.map(|pair| pair.split_once('=').map_or(pair, |(name, _)| name));
+    names
+        .filter(|name| !name.is_empty() && !is_used(name))
+        .collect()
+}
+
+/// Returns the assignments that a URL specifies for each connection.
+fn session_variables(url: &str) -> String {
+    let decoded = |text: &str| {
+        percent_encoding::percent_decode_str(text)
+            .decode_utf8_lossy()
+            .into_owned()
+    };
+    let mut assignments =
+        Vec::from_iter(option(url, "sessionVariables").map(|text| decoded(text).replace(';', ",")));
+    let zone = TIME_ZONES
+        .iter()
+        .find_map(|name| option(url, name))
+        .map(decoded);
+    if let Some(zone) = zone.filter(|zone| {
+        option(url, FORCE_TIME_ZONE) == Some("true") && !["LOCAL", "SERVER"].contains(&&**zone)
+    }) {
+        // Servers accept offsets without loaded time zone tables, but only in the form `+08:00`.
+        let zone = match zone.trim_start_matches("UTC").trim_start_matches("GMT") {
+            "" => "+00:00".to_owned(),
+            hours if hours.starts_with(['+', '-']) && !hours.contains(':') => format!("{hours}:00"),
+            other => other.replace('\'', ""),
+        };
+        assignments.push(format!("time_zone = '{zone}'"));
+    }
+    assignments.retain(|assignment| !assignment.is_empty());
+    assignments.join(", ")
 }
 
 /// Returns the value of a URL query option. Names are case-insensitive.
@@ -33,7 +110,7 @@ fn option<'a>(url: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// Returns the address and database name of a `jdbc:mysql://HOST:PORT/DATABASE?...` URL.
-pub(super) fn place(url: &str) -> Option<(String, String)> {
+fn place(url: &str) -> Option<(String, String)> {
     let rest = ["jdbc:mysql://", "jdbc:mariadb://"]
         .iter()
         .find_map(|scheme| url.strip_prefix(scheme))?;
@@ -52,7 +129,7 @@ pub(super) fn place(url: &str) -> Option<(String, String)> {
 }
 
 /// Returns the TLS settings of a URL. TLS is disabled unless an option enables it.
-pub(super) fn tls_of(url: &str) -> Result<Option<ClientTls>, String> {
+fn tls_of(url: &str) -> Result<Option<ClientTls>, String> {
     let option = |name: &str| option(url, name);
     let mode = option("sslMode").unwrap_or_default().to_ascii_uppercase();
     let verifies = match mode.replace('-', "_").as_str() {
@@ -82,7 +159,7 @@ pub(super) fn tls_of(url: &str) -> Result<Option<ClientTls>, String> {
 }
 
 /// Returns the source of the RSA key that encrypts the password when TLS is disabled.
-pub(super) fn server_key_of(url: &str) -> Result<ServerKey, String> {
+fn server_key_of(url: &str) -> Result<ServerKey, String> {
     match option(url, "serverRSAPublicKeyFile") {
         Some(path) => {
             let pem =
@@ -111,6 +188,16 @@ mod tests {
         assert!(tls("useSSL=false").is_ok_and(|tls| tls.is_none()));
         assert!(tls("a=b&sslMode=REQUIRED").is_ok_and(|tls| tls.is_some()));
         assert!(tls("sslMode=VERIFY_CA").is_err_and(|why| why.contains("serverSslCert")));
+        let options =
+            url("sessionVariables=a=1;b=%27x%27&serverTimezone=GMT%2B8&characterEncoding=utf8");
+        assert_eq!(session_variables(&options), "a=1,b='x'");
+        assert_eq!(
+            unused_options(&options),
+            ["serverTimezone", "characterEncoding"]
+        );
+        let forced = format!("{options}&{FORCE_TIME_ZONE}=true");
+        assert_eq!(session_variables(&forced), "a=1,b='x', time_zone = '+8:00'");
+        assert_eq!(unused_options(&forced), ["characterEncoding"]);
         let key = |options: &str| server_key_of(&url(options));
         assert_eq!(key("useSSL=false"), Ok(ServerKey::Unknown));
         assert_eq!(key("allowPublicKeyRetrieval=true"), Ok(ServerKey::Asked));

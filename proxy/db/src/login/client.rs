@@ -106,6 +106,15 @@ fn denied(name: &str, peer: IpAddr, proof: &[u8]) -> ServerError {
     ServerError::new(1045, b"28000", why)
 }
 
+/// Returns the error for a database that a user may not use.
+pub(crate) fn database_denied(user: &User, database: &str) -> ServerError {
+    let text = format!(
+        "Access denied for user '{}'@'{}' to database '{database}'",
+        user.name, user.host
+    );
+    ServerError::new(1044, b"42000", text)
+}
+
 /// Sends an authentication switch request with `salt`, for the client's plugin or else for
 /// [`NATIVE`]. Returns the plugin used and the client's proof.
 async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
@@ -143,6 +152,12 @@ async fn judge<S: AsyncRead + AsyncWrite + Unpin>(
     let Some(user) = allowed(settings, &name, peer, (plugin, salt, &proof)) else {
         return client.refuse(denied(&name, peer, &proof)).await;
     };
+    // A relay does not inspect statements, so it can enforce privileges only here.
+    if settings.is_relay && !user.may_use(&settings.databases[0].name) {
+        return client
+            .refuse(database_denied(user, &settings.databases[0].name))
+            .await;
+    }
     // The proxy has the password, so full authentication is never needed.
     let reads_fast = !attributes
         .windows(WITHOUT_FAST.len())

@@ -10,9 +10,9 @@ use diwan_mysql::{Malformed, ServerError, write_packet};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-pub(crate) use client::{Arrival, admit, change_user, greet, own_greeting};
+pub(crate) use client::{Arrival, admit, change_user, database_denied, greet, own_greeting};
 pub(crate) use connection::{Connection, prepare};
-pub(crate) use server::{enter, enter_again, greeted};
+pub(crate) use server::{enter, enter_again, greeted, set_session_variables};
 
 /// Maximum size of a packet before authentication, in bytes.
 const PACKET_BYTES_MAX: usize = 64 << 10;
@@ -32,6 +32,9 @@ pub(crate) enum LoginError {
     /// The login was rejected. If the peer is a client, it has already received the error.
     #[error("{0}")]
     Refused(String),
+    /// The database requires the full password, and the data source may use TLS to send it.
+    #[error("the server accepts this password only over TLS")]
+    NeedsTls,
     /// The database returned an error.
     #[error(transparent)]
     Server(#[from] ServerError),

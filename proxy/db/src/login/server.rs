@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use diwan_mysql::auth::prove;
 use diwan_mysql::rsa::{PublicKey, SEED_BYTES};
-use diwan_mysql::{Capabilities, ChangeUser, Greeting, Login, Reply, ServerError};
+use diwan_mysql::{Capabilities, ChangeUser, Command, Greeting, Login, Reply, ServerError};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -104,6 +104,31 @@ pub(crate) async fn enter_again<S: AsyncRead + AsyncWrite + Unpin>(
     converse(source, &mut server, &greeting.salt, source.tls.is_some()).await
 }
 
+/// Sets the session variables of a data source's URL on a relayed connection. Returns the OK packet
+/// for the client, which is `logged_in` if there are no variables.
+pub(crate) async fn set_session_variables<S: AsyncRead + AsyncWrite + Unpin>(
+    source: &DataSource,
+    stream: &mut S,
+    logged_in: Vec<u8>,
+) -> Result<Vec<u8>, LoginError> {
+    if source.session_variables.is_empty() {
+        return Ok(logged_in);
+    }
+    let mut server = Side::new(stream, 0);
+    server
+        .write(
+            &[
+                &[Command::QUERY],
+                &b"SET "[..],
+                source.session_variables.as_bytes(),
+            ]
+            .concat(),
+        )
+        .await?;
+    let response = server.read().await?;
+    ServerError::read(&response).map_or(Ok(response), |error| Err(error.into()))
+}
+
 /// Responds to the server's authentication requests until it accepts or rejects the login.
 async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     source: &DataSource,
@@ -151,6 +176,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
                     is_key_asked = true;
                     server.write(&[ASK_FOR_KEY]).await?;
                 }
+                ServerKey::Unknown if source.allows_tls => return Err(LoginError::NeedsTls),
                 ServerKey::Unknown => {
                     return Err(refused(
                         "the server has not cached this password and accepts it only over TLS \
@@ -235,6 +261,9 @@ OQIDAQAB
                 tls: None,
                 server_key,
                 connections_max: 1,
+                allows_tls: false,
+                session_variables: String::new(),
+                is_replica: false,
             };
             let greeting = Greeting {
                 version: b"8.4.0".to_vec(),

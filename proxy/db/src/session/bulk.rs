@@ -2,14 +2,15 @@
 //! is atomic.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
 
 use diwan_mysql::{Bulk, Done, ServerError, read_statement};
 use diwan_sharding::{Access, Action, Merge};
 
 use super::client::Ending;
 use super::cursor::Cursor;
-use super::merge::sum;
 use super::prepared::wrong_arguments;
+use super::write::sum;
 use super::{CommandError, Session};
 
 const SAVEPOINT: &[u8] = b"diwan_bulk";
@@ -23,7 +24,8 @@ impl Session {
         let bulk = Bulk::read(payload, statement.long.len(), &statement.types);
         let bulk = bulk.map_err(wrong_arguments)?;
         statement.types.clone_from(&bulk.types);
-        let sql = statement.sql.clone();
+        let (sql, database) = (statement.sql.clone(), statement.database.clone());
+        self.enter_database(database);
         self.visible.begin(Some(&sql));
         self.forget_notes();
         let is_own = self.transaction.is_none() && self.commits_itself;
@@ -32,9 +34,10 @@ impl Session {
         } else {
             self.save(SAVEPOINT).await?
         }
-        self.collect();
+        self.cluster.counters.statements.fetch_add(1, Relaxed);
+        let previous = self.collect();
         let answered = self.run_rows(&sql, bulk).await;
-        let returned = self.collected().await;
+        let returned = self.collected(previous).await;
         match answered.and_then(|done| Ok((done, returned?))) {
             Ok((done, returned)) => {
                 if is_own {
@@ -58,7 +61,7 @@ impl Session {
     /// Acquires all connections that the batch needs, in data source order. In row order, two
     /// sessions could deadlock, each holding the last connection that the other needs.
     async fn take_all(&mut self, sql: &[u8], mut bulk: Bulk<'_>) -> Result<(), CommandError> {
-        let (mut sources, all) = (BTreeSet::new(), self.cluster.primaries().len());
+        let (mut sources, all) = (BTreeSet::new(), self.database.primaries.len());
         while sources.len() < all
             && let Some(row) = bulk.row().map_err(wrong_arguments)?
         {
@@ -77,13 +80,17 @@ impl Session {
 
     async fn run_rows(&mut self, sql: &[u8], mut bulk: Bulk<'_>) -> Result<Done, CommandError> {
         self.take_all(sql, bulk.clone()).await?;
-        let mut total = None;
+        let (mut total, before) = (None, self.context.last_insert_id);
+        let mut first_key = None;
         while let Some(row) = bulk.row().map_err(wrong_arguments)? {
             let plan = self.plan(sql, &row)?;
             let (_, done) = self.run_plan(plan, sql, Some(&row)).await?;
             total = Some(sum(total.into_iter().chain([done]), &Merge::Sum));
             self.notes.truncate(NOTES_MAX);
+            first_key =
+                first_key.or(Some(self.context.last_insert_id).filter(|key| *key != before));
         }
+        self.context.last_insert_id = first_key.unwrap_or(before);
         Ok(total.unwrap_or_default())
     }
 
@@ -93,9 +100,6 @@ impl Session {
         done: Done,
         mut returned: Box<Cursor>,
     ) -> Result<(), CommandError> {
-        if done.insert_id != 0 {
-            self.last_insert_id = done.insert_id;
-        }
         if returned.columns.is_empty() {
             self.finish(Ending::Ok, done);
             return Ok(());

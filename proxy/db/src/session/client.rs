@@ -1,14 +1,14 @@
 //! Writing of responses to a client.
 
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_mysql::{
-    Capabilities, Change, Done, ServerError, Status, write_column_count, write_text_row,
-};
-use diwan_sharding::Column;
+use diwan_mysql::{Capabilities, Change, Done, ServerError, Status, write_column_count};
+use diwan_sharding::{Column, Format, LogicalNames, write_row};
 
 use super::cursor::Cursor;
+use super::federation::Scratch;
 use crate::packets::Packets;
 
 /// System variables whose changes MariaDB reports to clients by default. Source:
@@ -21,8 +21,12 @@ const TRACKED: [&[u8]; 5] = [
     b"time_zone",
 ];
 /// Status flags that the proxy sets from its session state instead of copying them from a server.
-const OWN: u16 =
-    Status::IN_TRANSACTION | Status::AUTOCOMMIT | Status::READ_ONLY | Status::MORE_RESULTS;
+const OWN: u16 = Status::IN_TRANSACTION
+    | Status::AUTOCOMMIT
+    | Status::READ_ONLY
+    | Status::MORE_RESULTS
+    | Status::NO_BACKSLASH_ESCAPES
+    | Status::ANSI_QUOTES;
 const VAR_STRING: u8 = 253;
 const LONGLONG: u8 = 8;
 const BINARY: u16 = 63;
@@ -37,6 +41,13 @@ pub(crate) enum Ending {
     Rows,
 }
 
+/// A destination for columns and rows other than the client.
+pub(crate) enum Sink {
+    Cursor(Box<Cursor>),
+    /// A temporary table of a federated query.
+    Table(Box<Scratch>),
+}
+
 /// A client's connection and its response state.
 pub(crate) struct Client {
     pub(crate) packets: Packets,
@@ -45,8 +56,14 @@ pub(crate) struct Client {
     pub(crate) status: u16,
     /// Variables that the client asked to track in addition to [`TRACKED`].
     pub(crate) tracked: Vec<Vec<u8>>,
-    /// Cursor that receives columns and rows instead of the client, while it is set.
-    pub(crate) cursor: Option<Box<Cursor>>,
+    /// The destination of columns and rows while they must not reach the client.
+    pub(crate) sink: Option<Sink>,
+    /// The logical names of the current statement's database.
+    pub(crate) names: Arc<LogicalNames>,
+    /// Number of result sets that have been started.
+    pub(crate) results: u64,
+    /// Number of rows in the most recent result set.
+    pub(crate) rows: u64,
 }
 
 impl Client {
@@ -56,19 +73,34 @@ impl Client {
 
     /// Writes the column count and the column definitions of a result set.
     pub(crate) async fn columns(&mut self, definitions: &[impl AsRef<[u8]>]) -> io::Result<()> {
-        if let Some(cursor) = &mut self.cursor {
-            cursor.columns = definitions.iter().map(|it| it.as_ref().to_vec()).collect();
-            return Ok(());
+        (self.results, self.rows) = (self.results + 1, 0);
+        match &mut self.sink {
+            Some(Sink::Cursor(cursor)) => {
+                cursor.columns = definitions.iter().map(|it| it.as_ref().to_vec()).collect()
+            }
+            Some(Sink::Table(scratch)) => scratch.expect(definitions),
+            None => {
+                self.packets.write(&write_column_count(definitions.len()));
+                self.definitions(definitions);
+            }
         }
-        self.packets.write(&write_column_count(definitions.len()));
-        self.definitions(definitions);
         self.packets.relieve().await
+    }
+
+    /// Writes one column definition, with logical names.
+    pub(crate) fn definition(&mut self, definition: &[u8]) {
+        if self.names.is_empty() {
+            self.packets.write(definition);
+        } else {
+            self.packets
+                .write_with(|out| self.names.write_column(definition, out));
+        }
     }
 
     /// Writes column or parameter definitions without the preceding count.
     pub(crate) fn definitions(&mut self, definitions: &[impl AsRef<[u8]>]) {
         for definition in definitions {
-            self.packets.write(definition.as_ref());
+            self.definition(definition.as_ref());
         }
         if !definitions.is_empty() && !self.can(Capabilities::DEPRECATE_EOF) {
             let done = Done {
@@ -80,18 +112,29 @@ impl Client {
     }
 
     pub(crate) async fn row(&mut self, row: &Bytes) -> io::Result<()> {
-        if let Some(cursor) = &mut self.cursor {
-            cursor.push(row).await;
-            return Ok(());
+        self.rows += 1;
+        match &mut self.sink {
+            Some(Sink::Cursor(cursor)) => cursor.push(row).await,
+            Some(Sink::Table(scratch)) => {
+                // Nothing is written to the client for a long time, so check that it is still there.
+                if scratch.push(row).await && self.packets.is_closed().await {
+                    return Err(io::ErrorKind::ConnectionAborted.into());
+                }
+            }
+            None => self.packets.write(row),
         }
-        self.packets.write(row);
         self.packets.relieve().await
+    }
+
+    /// Returns whether further rows of the current result would be discarded.
+    pub(crate) fn is_full(&self) -> bool {
+        matches!(&self.sink, Some(Sink::Table(scratch)) if scratch.has_failed())
     }
 
     /// Writes the final packet of a response, using the server's status except for the flags that
     /// the proxy manages.
     pub(crate) fn end(&mut self, ending: Ending, mut done: Done) {
-        if self.cursor.is_some() {
+        if self.sink.is_some() {
             return;
         }
         done.status = done.status & !OWN | self.status & OWN;
@@ -115,30 +158,27 @@ impl Client {
         self.packets.write(&error.write());
     }
 
-    /// Writes a result set generated by the proxy, with integer and string columns.
+    /// Writes the columns and rows of a result set that the proxy generates. Each column has a name
+    /// and is either an integer or a string.
     pub(crate) async fn table(
         &mut self,
         columns: &[(&str, bool)],
         rows: &[Vec<Option<Vec<u8>>>],
+        format: Format,
     ) -> io::Result<()> {
-        let definition = |(name, is_number): &(&str, bool)| {
-            let column = Column {
-                name: name.as_bytes().to_vec(),
-                collation: if *is_number { BINARY } else { UTF8MB4 },
-                length: if *is_number { 21 } else { 4096 },
-                kind: if *is_number { LONGLONG } else { VAR_STRING },
-                ..Column::default()
-            };
-            column.write()
+        let column = |(name, is_number): &(&str, bool)| Column {
+            name: name.as_bytes().to_vec(),
+            collation: if *is_number { BINARY } else { UTF8MB4 },
+            length: if *is_number { 21 } else { 4096 },
+            kind: if *is_number { LONGLONG } else { VAR_STRING },
+            ..Column::default()
         };
-        let definitions: Vec<Vec<u8>> = columns.iter().map(definition).collect();
-        self.columns(&definitions).await?;
+        let columns: Vec<Column> = columns.iter().map(column).collect();
+        self.columns(&columns.iter().map(Column::write).collect::<Vec<_>>())
+            .await?;
         for row in rows {
-            let values: Vec<Option<&[u8]>> = row.iter().map(Option::as_deref).collect();
-            self.packets.write(&write_text_row(&values));
-            self.packets.relieve().await?;
+            self.row(&write_row(row, &columns, format).into()).await?;
         }
-        self.end(Ending::Rows, Done::default());
         Ok(())
     }
 }

@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use diwan_mysql::{Capabilities, Change, ChangeUser, Command as Code, Done, ServerError, Status};
-use diwan_sharding::Command;
+use diwan_sharding::{Command, Format, first_statement};
 
 use super::client::Ending;
-use super::split::split;
+use super::comments::resolved;
 use super::{CommandError, Next, Session};
 use crate::backend::{BackendError, Kind, ResponseStart, Row, joined};
 use crate::login::{LoginError, Side, change_user};
@@ -22,10 +22,7 @@ impl Session {
         match *code {
             Code::QUIT => return Ok(Next::End),
             Code::QUERY => return self.query(&payload.slice(1..)).await,
-            Code::INIT_DB => {
-                self.use_database(argument)?;
-                self.done();
-            }
+            Code::INIT_DB => self.use_database(argument)?,
             Code::PING => self.done(),
             Code::STMT_PREPARE => {
                 self.visible.begin(Some(argument));
@@ -86,38 +83,51 @@ impl Session {
     }
 
     async fn query(&mut self, sql: &Bytes) -> Result<Next, CommandError> {
-        let statements = if self.takes_several() && sql.contains(&b';') {
-            split(sql, &self.context)
-        } else {
-            vec![&sql[..]]
-        };
-        if statements.is_empty() {
-            return Err(ServerError::new(1065, b"42000", "Query was empty").into());
-        }
-        let last = statements.len() - 1;
-        for (at, statement) in statements.into_iter().enumerate() {
-            self.visible.begin(Some(statement));
-            if at < last {
-                self.client.status |= Status::MORE_RESULTS
+        let mut rest = &sql[..];
+        loop {
+            // Split off one statement at a time, because each can change how the next is read.
+            let statement;
+            (statement, rest) = if self.takes_several() && rest.contains(&b';') {
+                first_statement(rest, &self.context)
             } else {
-                self.client.status &= !Status::MORE_RESULTS
+                (rest, &[][..])
+            };
+            self.visible.begin(Some(statement));
+            if !rest.is_empty() {
+                self.client.status |= Status::MORE_RESULTS;
             }
-            let answered = self.statement(statement, None).await;
+            let answered = self.text_statement(statement).await;
             self.client.status &= !Status::MORE_RESULTS;
             answered?;
             if self.is_released || self.visible.is_killed() {
                 return Ok(Next::End);
             }
+            if rest.is_empty() {
+                return Ok(Next::Command);
+            }
         }
-        Ok(Next::Command)
+    }
+
+    async fn text_statement(&mut self, sql: &[u8]) -> Result<(), CommandError> {
+        if sql.trim_ascii().is_empty() {
+            return Err(ServerError::new(1065, b"42000", "Query was empty").into());
+        }
+        let sql = resolved(sql, self.cluster.dialect, &self.context);
+        self.choose_database(&sql)?;
+        self.statement(&sql, None).await
     }
 
     fn use_database(&mut self, name: &[u8]) -> Result<(), CommandError> {
-        if !name.eq_ignore_ascii_case(self.cluster.settings.database.as_bytes()) {
-            let name = String::from_utf8_lossy(name);
-            let text = format!("Unknown database '{name}'");
-            return Err(ServerError::new(1049, b"42000", text).into());
-        }
+        let database = self.cluster.open_database(&self.user, name)?;
+        let changes = vec![Change::Schema(database.name.clone().into())];
+        self.select(Some(database));
+        self.finish(
+            Ending::Ok,
+            Done {
+                changes,
+                ..Done::default()
+            },
+        );
         Ok(())
     }
 
@@ -126,6 +136,7 @@ impl Session {
         &mut self,
         command: Command,
         sql: &[u8],
+        format: Format,
     ) -> Result<(), CommandError> {
         match command {
             Command::Begin {
@@ -133,11 +144,14 @@ impl Session {
                 snapshot,
             } => {
                 self.commit_or_tell().await?;
+                if self.has_table_locks() {
+                    self.unlock_tables().await?;
+                }
                 self.begin(read_only, snapshot);
                 if snapshot {
                     // `WITH CONSISTENT SNAPSHOT` must start the transaction on all primaries now,
                     // not on first use.
-                    for source in self.cluster.primaries() {
+                    for source in self.database.primaries.clone() {
                         match self.take(source).await {
                             Ok(held) => self.keep(held),
                             Err(error) => {
@@ -164,23 +178,17 @@ impl Session {
             Command::Savepoint(name) => self.save(&name).await?,
             Command::RollbackTo(name) => self.back_to(&name, false).await?,
             Command::ReleaseSavepoint(name) => self.back_to(&name, true).await?,
-            Command::Set(assignments) => self.set(&assignments).await?,
-            Command::Use(name) => {
-                self.use_database(&name)?;
-                let changes = vec![Change::Schema(
-                    self.cluster.settings.database.clone().into(),
-                )];
-                let done = Done {
-                    changes,
-                    ..Done::default()
-                };
+            Command::Set(assignments) => {
+                let done = self.set(&assignments).await?;
                 self.finish(Ending::Ok, done);
                 return Ok(());
             }
+            Command::Nothing => {}
+            Command::Use(name) => return self.use_database(&name),
             Command::Kill { id, query } => self.kill(id, query)?,
-            Command::ShowDatabases => return self.show_databases().await,
-            Command::ShowProcesses => return self.show_processes().await,
-            Command::ShowDiagnostics => return self.show_diagnostics(sql).await,
+            Command::ShowDatabases => return self.show_databases(format).await,
+            Command::ShowProcesses => return self.show_processes(format).await,
+            Command::ShowDiagnostics => return self.show_diagnostics(sql, format).await,
         }
         self.done();
         Ok(())
@@ -210,14 +218,11 @@ impl Session {
         self.variables = Arc::default();
         self.prepared = super::prepared::All::default();
         self.commits_itself = true;
-        self.last_insert_id = 0;
+
         self.next_characteristics = None;
         self.client.tracked.clear();
         self.visible.activity().pins.clear();
-        let status = self.cluster.greeting.status;
-        self.context.ansi_quotes = status & Status::ANSI_QUOTES != 0;
-        self.context.no_backslash_escapes = status & Status::NO_BACKSLASH_ESCAPES != 0;
-        self.show_status();
+        self.reset_context();
     }
 
     async fn change_user(&mut self, payload: &[u8]) -> Result<Next, CommandError> {
@@ -243,11 +248,15 @@ impl Session {
             && charset != 0
         {
             self.kind = Kind::new(self.client.capabilities, charset);
-            self.context.collation = charset.into();
+            self.reset_context();
         }
-        if !wish.database.is_empty() {
-            self.use_database(&wish.database)?;
-        }
+        // The new user must not keep a database that only the previous one may use.
+        self.select(None);
+        let selected = self
+            .cluster
+            .initial_database(&self.user, &wish.database)
+            .map_err(CommandError::Ended)?;
+        self.select(selected);
         self.done();
         Ok(Next::Command)
     }
@@ -281,29 +290,17 @@ impl Session {
         let table = argument.split(|byte| *byte == 0).next().unwrap_or_default();
         let name = super::transaction::identifier(table);
         let sql = joined(&[b"SELECT * FROM ", &name[..], b" LIMIT 0"]);
-        let planned = self.cluster.planner.prepare(&sql, &self.context)?;
+        self.choose_database(&sql)?;
+        let planned = self.database.planner.prepare(&sql, &self.context)?;
         let Some((source, describing)) = planned.describe else {
             return Err(unknown());
         };
-        let wish = crate::cluster::ReadPreference {
-            access: diwan_sharding::Access::Write,
-            is_in_transaction: false,
-            needs_primary: true,
-        };
-        let source = self.cluster.source(&source, &wish).unwrap_or(0);
-        let mut held = match self.take(source).await {
-            Ok(held) => held,
-            Err(error) => return Err(self.fail(error).await),
-        };
+        let mut held = self.acquire(self.database.primary(&source)?).await?;
         let described = describe(&mut held.backend, &describing).await;
-        self.keep(held);
-        let columns = match described {
-            Ok(columns) => columns,
-            Err(error) => return Err(self.fail(error).await),
-        };
+        let columns = self.keep_after(held, described).await?;
         for column in columns {
             // Each definition is followed by the column's default value; send NULL.
-            self.client.packets.write(&joined(&[&column[..], &[0xfb]]));
+            self.client.definition(&joined(&[&column[..], &[0xfb]]));
         }
         self.finish(Ending::Rows, Done::default());
         Ok(())

@@ -6,12 +6,10 @@ use std::borrow::Cow;
 
 use diwan_sharding::Context;
 
-use super::split::{line_bytes, text_bytes};
-
 /// Server product and version, which determine the executable comments that apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Dialect {
-    is_mariadb: bool,
+    pub(crate) is_mariadb: bool,
     /// Server version as a number, such as 101119 for 10.11.19.
     version: u32,
 }
@@ -56,7 +54,7 @@ impl Dialect {
 /// Returns the statement with applicable executable comments unwrapped and the others replaced by
 /// spaces.
 pub(crate) fn resolved<'a>(sql: &'a [u8], dialect: Dialect, context: &Context) -> Cow<'a, [u8]> {
-    if !sql.windows(3).any(|part| part == b"/*!" || part == b"/*M") {
+    if !sql.contains(&b'!') || !sql.windows(3).any(|part| part == b"/*!" || part == b"/*M") {
         return Cow::Borrowed(sql);
     }
     let mut out = sql.to_vec();
@@ -97,6 +95,30 @@ pub(crate) fn resolved<'a>(sql: &'a [u8], dialect: Dialect, context: &Context) -
     Cow::Owned(out)
 }
 
+/// Returns the length of the string literal or quoted identifier at the start of `rest`.
+fn text_bytes(rest: &[u8], quote: u8, context: &Context) -> usize {
+    let has_escapes =
+        quote != b'`' && !context.no_backslash_escapes && !(quote == b'"' && context.ansi_quotes);
+    let mut at = 1;
+    while at < rest.len() {
+        match rest[at] {
+            b'\\' if has_escapes => at += 1,
+            // A doubled quote needs no special case: the second quote starts a new literal that
+            // continues the first.
+            byte if byte == quote => return at + 1,
+            _ => {}
+        }
+        at += 1;
+    }
+    rest.len()
+}
+
+/// Returns the number of bytes up to the end of the line.
+fn line_bytes(rest: &[u8]) -> usize {
+    let end = rest.iter().position(|byte| *byte == b'\n');
+    end.unwrap_or(rest.len()).max(1)
+}
+
 /// Returns the length of the comment at the start of `rest`, including nested comments.
 fn comment_bytes(rest: &[u8]) -> usize {
     let mut depth = 0_u32;
@@ -125,7 +147,6 @@ mod tests {
     use proptest::sample::{Index, select};
 
     use super::*;
-    use crate::session::split::split;
 
     /// The expected values match the behaviour of MariaDB 10.11.19.
     #[test]
@@ -177,8 +198,8 @@ mod tests {
             for context in [Context::default(), Context { ansi_quotes: true, no_backslash_escapes: true, ..Context::default() }] {
                 let meant = resolved(sql, Dialect::of(b"10.11.19-MariaDB"), &context);
                 prop_assert_eq!(meant.len(), sql.len());
-                let statements = split(sql, &context);
-                prop_assert!(statements.iter().map(|it| it.len()).sum::<usize>() <= sql.len());
+                let (first, rest) = diwan_sharding::first_statement(sql, &context);
+                prop_assert!(first.len() + rest.len() <= sql.len());
             }
         }
     }

@@ -13,9 +13,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use diwan_mysql::{Done, Fetch, Parameter, ServerError, Status, write_column_count};
-use diwan_sharding::Plan;
+use diwan_sharding::{Plan, Rejection};
 
-use super::client::Ending;
+use super::client::{Ending, Sink};
 use super::{CommandError, Session};
 use crate::packets::Packets;
 
@@ -99,14 +99,20 @@ impl Cursor {
 }
 
 impl Session {
-    /// Redirects result rows into a cursor until [`Self::collected`] is called.
-    pub(super) fn collect(&mut self) {
-        self.cluster.counters.statements.fetch_add(1, Relaxed);
-        self.client.cursor = Some(Box::default());
+    /// Redirects result rows into a cursor until [`Self::collected`] is called. Returns the
+    /// previous destination, which that call restores.
+    pub(super) fn collect(&mut self) -> Option<Sink> {
+        self.client.sink.replace(Sink::Cursor(Box::default()))
     }
 
-    pub(super) async fn collected(&mut self) -> Result<Box<Cursor>, ServerError> {
-        let mut cursor = self.client.cursor.take().unwrap_or_default();
+    pub(super) async fn collected(
+        &mut self,
+        previous: Option<Sink>,
+    ) -> Result<Box<Cursor>, ServerError> {
+        let mut cursor = match std::mem::replace(&mut self.client.sink, previous) {
+            Some(Sink::Cursor(cursor)) => cursor,
+            _ => Box::default(),
+        };
         cursor.rewind().await.map_err(|error| not_kept(&error))?;
         Ok(cursor)
     }
@@ -114,19 +120,24 @@ impl Session {
     /// Runs a query into a cursor and sends only its column definitions to the client.
     pub(super) async fn open_cursor(
         &mut self,
-        plan: Plan,
+        plan: Result<Plan, Rejection>,
         sql: &[u8],
         parameters: &[Parameter],
     ) -> Result<Option<Box<Cursor>>, CommandError> {
         self.forget_notes();
-        self.collect();
-        let answered = self.run_plan(plan, sql, Some(parameters)).await;
-        let cursor = self.collected().await;
+        self.cluster.counters.statements.fetch_add(1, Relaxed);
+        let previous = self.collect();
+        let answered = self.run_or_federate(plan, sql, Some(parameters)).await;
+        let cursor = self.collected(previous).await;
         let ((ending, mut done), cursor) = (answered?, cursor?);
         if ending == Ending::Rows {
-            let packets = &mut self.client.packets;
-            packets.write(&write_column_count(cursor.columns.len()));
-            cursor.columns.iter().for_each(|it| packets.write(it));
+            self.client
+                .packets
+                .write(&write_column_count(cursor.columns.len()));
+            cursor
+                .columns
+                .iter()
+                .for_each(|it| self.client.definition(it));
             done.status |= Status::CURSOR_EXISTS;
         }
         self.finish(ending, done);

@@ -14,7 +14,12 @@ mod client;
 mod command;
 mod comments;
 mod cursor;
+mod databases;
+mod definitions;
 mod error;
+mod federation;
+mod keys;
+mod locks;
 mod merge;
 mod parameters;
 mod prepared;
@@ -22,9 +27,10 @@ mod registry;
 mod savepoint;
 mod settings;
 mod show;
-mod split;
 mod statement;
 mod transaction;
+mod user_variables;
+mod write;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -40,7 +46,7 @@ use tokio::time::sleep;
 
 use crate::User;
 use crate::backend::{Backend, BackendError, Kind, Variables};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Database};
 use crate::packets::Packets;
 use crate::xa::Branch;
 
@@ -78,6 +84,10 @@ pub(crate) struct Session {
     core: usize,
     visible: Arc<Visible>,
     user: User,
+    /// The default database.
+    selected: Option<Arc<Database>>,
+    /// The database of the current statement.
+    database: Arc<Database>,
     kind: Kind,
     variables: Arc<Variables>,
     context: Context,
@@ -86,7 +96,6 @@ pub(crate) struct Session {
     /// Whether the statement may read `@@autocommit` while the session has it off. Server
     /// connections normally have it on, because the proxy starts transactions explicitly.
     shows_autocommit: bool,
-    last_insert_id: u64,
     idle_max: Duration,
     transaction: Option<Transaction>,
     /// Characteristics that `SET TRANSACTION` specified for the next transaction.
@@ -116,7 +125,7 @@ impl Session {
         packets: Packets,
         (id, peer): (u32, SocketAddr),
         core: usize,
-        user: User,
+        (user, selected): (User, Option<Arc<Database>>),
         login: &Login,
     ) -> Self {
         let visible = cluster.sessions.add(id, &user.name, peer);
@@ -125,28 +134,24 @@ impl Session {
             capabilities: login.capabilities & cluster.greeting.capabilities,
             status: Status::AUTOCOMMIT,
             tracked: Vec::new(),
-            cursor: None,
+            sink: None,
+            names: Arc::default(),
+            results: 0,
+            rows: 0,
         };
-        let status = cluster.greeting.status;
-        let context = Context {
-            ansi_quotes: status & Status::ANSI_QUOTES != 0,
-            no_backslash_escapes: status & Status::NO_BACKSLASH_ESCAPES != 0,
-            collation: login.charset.into(),
-            connection_id: id.into(),
-            ..Context::default()
-        };
-        Self {
+        let mut session = Self {
             kind: Kind::new(client.capabilities, login.charset),
+            selected: None,
+            database: cluster.databases[0].clone(),
             cluster,
             client,
             core,
             visible,
             user,
             variables: Arc::default(),
-            context,
+            context: Context::default(),
             commits_itself: true,
             shows_autocommit: false,
-            last_insert_id: 0,
             idle_max: Duration::from_secs(IDLE_SECONDS),
             transaction: None,
             next_characteristics: None,
@@ -156,7 +161,10 @@ impl Session {
             notes: Vec::new(),
             own_warnings: 0,
             is_released: false,
-        }
+        };
+        session.reset_context();
+        session.select(selected);
+        session
     }
 
     /// Serves the client until it disconnects.
@@ -225,7 +233,9 @@ impl Session {
         }
     }
 
-    fn tell(&mut self, error: ServerError) {
+    fn tell(&mut self, mut error: ServerError) {
+        error.text = self.client.names.message(&error.text);
+        self.context.row_count = -1;
         self.cluster.counters.errors.fetch_add(1, Relaxed);
         tracing::debug!(session = self.visible.id, %error, "command failed");
         self.client.error(&error);
@@ -288,6 +298,13 @@ impl Session {
         };
         if joined.is_ok() && self.shows_autocommit && held.backend.commits_itself {
             joined = held.backend.control(&["SET SESSION autocommit = 0"]).await;
+        } else if joined.is_ok()
+            && !self.shows_autocommit
+            && self.transaction.is_none()
+            && !held.backend.commits_itself
+        {
+            // A pinned connection keeps this setting from an earlier transaction.
+            joined = held.backend.control(&["SET SESSION autocommit = 1"]).await;
         }
         match joined {
             Ok(()) => Ok(held),
@@ -295,6 +312,27 @@ impl Session {
                 self.keep(held);
                 Err(error)
             }
+        }
+    }
+
+    /// Like [`Self::take`], but converts a failure into the client's error.
+    async fn acquire(&mut self, source: usize) -> Result<Held, CommandError> {
+        match self.take(source).await {
+            Ok(held) => Ok(held),
+            Err(error) => Err(self.fail(error).await),
+        }
+    }
+
+    /// Returns a connection to the session, and converts the outcome of its last request.
+    async fn keep_after<T>(
+        &mut self,
+        held: Held,
+        outcome: Result<T, BackendError>,
+    ) -> Result<T, CommandError> {
+        self.keep(held);
+        match outcome {
+            Ok(value) => Ok(value),
+            Err(error) => Err(self.fail(error).await),
         }
     }
 
@@ -308,7 +346,7 @@ impl Session {
     }
 
     /// Pins the connections to `sources` to this session.
-    async fn pin(&mut self, sources: &[usize], sql: &[u8]) -> Result<(), CommandError> {
+    fn pin(&mut self, sources: &[usize], sql: &[u8]) {
         let shown = String::from_utf8_lossy(&sql[..sql.len().min(60)]).into_owned();
         for source in sources {
             if let Some(held) = self.held.get_mut(source) {
@@ -316,7 +354,6 @@ impl Session {
             }
         }
         self.visible.activity().pins = self.held.values().filter_map(|it| it.pin.clone()).collect();
-        self.learn_user_variables(sources, sql).await
     }
 
     /// Returns all connections that the session no longer needs to the pool.
@@ -325,11 +362,13 @@ impl Session {
             held.branch.is_some() || held.pin.is_some() || held.backend.has_locked_tables()
         };
         let mut activity = self.visible.activity();
-        let (needed, free) = std::mem::take(&mut self.held)
-            .into_iter()
-            .partition::<BTreeMap<_, _>, _>(|(_, held)| is_needed(held));
-        self.held = needed;
-        for (_, held) in free {
+        while let Some(source) = self
+            .held
+            .iter()
+            .find(|(_, held)| !is_needed(held))
+            .map(|(source, _)| *source)
+            && let Some(held) = self.held.remove(&source)
+        {
             // After an interrupt, close the connection so that a late `KILL QUERY` cannot hit
             // another session's statement.
             if !activity.is_interrupted {

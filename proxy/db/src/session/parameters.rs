@@ -1,7 +1,10 @@
 //! Conversion between prepared statement parameters and the planner's values.
 
 use diwan_mysql::{Kind, Parameter, write_counted};
-use diwan_sharding::Value;
+use diwan_sharding::{Argument, Value};
+
+/// The column flag of an unsigned number.
+pub(super) const UNSIGNED: u16 = 32;
 
 /// Converts a client's parameter to a planner value. Its length was validated when it was read.
 pub(crate) fn value_of(parameter: &Parameter) -> Value {
@@ -100,6 +103,18 @@ pub(crate) fn parameter_of(value: &Value) -> Parameter {
         is_unsigned,
         value,
     }
+}
+
+/// Returns the parameters of a rewritten statement, given those of the client's.
+pub(super) fn arguments(wanted: &[Argument], client: &[Parameter]) -> Vec<Parameter> {
+    let argument = |argument: &Argument| match argument {
+        Argument::Client(at) => client
+            .get(*at)
+            .cloned()
+            .unwrap_or_else(|| parameter_of(&Value::Null)),
+        Argument::New(value) => parameter_of(value),
+    };
+    wanted.iter().map(argument).collect()
 }
 
 fn text_parameter(text: &[u8]) -> (u8, bool, Option<Vec<u8>>) {

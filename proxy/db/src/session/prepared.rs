@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use diwan_mysql::{Execute, Malformed, Prepared, ServerError, read_statement};
@@ -10,6 +11,7 @@ use diwan_sharding::{Access, Action, Column};
 use super::comments::resolved;
 use super::cursor::Cursor;
 use super::{CommandError, Session};
+use crate::cluster::Database;
 use crate::packets::MESSAGE_BYTES_MAX;
 
 /// Maximum number of prepared statements per session. MariaDB's `max_prepared_stmt_count` has the
@@ -22,9 +24,10 @@ const CURSORS_MAX: usize = 32;
 /// waiting for the real ID.
 const LAST: u32 = u32::MAX;
 
-#[derive(Debug)]
 pub(super) struct Statement {
     pub(super) sql: Bytes,
+    /// The database for which the statement was prepared. A later `USE` does not change it.
+    pub(super) database: Arc<Database>,
     has_columns: bool,
     pub(super) types: Vec<(u8, bool)>,
     /// Data received for each parameter through `COM_STMT_SEND_LONG_DATA`.
@@ -80,28 +83,13 @@ impl Session {
             Cow::Borrowed(_) => sql,
             Cow::Owned(meant) => meant.into(),
         };
-        let planned = self.cluster.planner.prepare(&sql, &self.context)?;
+        self.choose_database(&sql)?;
+        let planned = self.database.planner.prepare(&sql, &self.context)?;
         let mut columns = Vec::new();
         if let Some((source, describing)) = &planned.describe {
-            let wish = crate::cluster::ReadPreference {
-                access: diwan_sharding::Access::Write,
-                is_in_transaction: self.transaction.is_some(),
-                needs_primary: true,
-            };
-            let Some(source) = self.cluster.source(source, &wish) else {
-                let text = format!("unknown data source {source}");
-                return Err(ServerError::new(1105, b"HY000", text).into());
-            };
-            let mut held = match self.take(source).await {
-                Ok(held) => held,
-                Err(error) => return Err(self.fail(error).await),
-            };
+            let mut held = self.acquire(self.database.primary(source)?).await?;
             let prepared = held.backend.prepare(describing).await;
-            self.keep(held);
-            match prepared {
-                Ok(prepared) => columns = prepared.columns,
-                Err(error) => return Err(self.fail(error).await),
-            }
+            columns = self.keep_after(held, prepared).await?.columns;
         }
         // Describe parameters as MariaDB does, which also has no type for them yet.
         let parameter = Column {
@@ -122,6 +110,7 @@ impl Session {
         let all = &mut self.prepared;
         let statement = Statement {
             sql,
+            database: self.database.clone(),
             has_columns: !columns.is_empty(),
             types: Vec::new(),
             long: vec![None; planned.parameters],
@@ -154,12 +143,18 @@ impl Session {
         if let Some(types) = execute.types {
             statement.types = types;
         }
-        let sql = statement.sql.clone();
-        self.visible.begin(Some(&sql));
+        let (sql, database) = (statement.sql.clone(), statement.database.clone());
         let wants_cursor = execute.flags & Execute::CURSOR != 0 && statement.has_columns;
+        self.visible.begin(Some(&sql));
+        self.enter_database(database);
         if wants_cursor && self.prepared.cursors.len() < CURSORS_MAX {
-            let plan = self.plan(&sql, &execute.parameters)?;
-            if let (Access::Read | Access::Lock, Action::Run { .. }) = (plan.access, &plan.action) {
+            let plan = self.plan(&sql, &execute.parameters);
+            if plan.as_ref().map_or(true, |plan| {
+                matches!(
+                    (plan.access, &plan.action),
+                    (Access::Read | Access::Lock, Action::Run { .. })
+                )
+            }) {
                 let cursor = Box::pin(self.open_cursor(plan, &sql, &execute.parameters)).await?;
                 self.prepared.cursors.extend(cursor.map(|it| (number, it)));
                 return Ok(());

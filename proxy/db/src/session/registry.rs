@@ -17,6 +17,8 @@ pub(crate) struct Activity {
     /// Time at which the current statement or idle period started.
     pub(crate) since: Instant,
     pub(crate) statement: Option<Vec<u8>>,
+    /// Name of the default database.
+    pub(crate) database: Option<String>,
     /// Data source index and server connection ID of each connection that the session holds.
     pub(crate) backends: Vec<(usize, u32)>,
     /// Whether `KILL QUERY` was issued for these connections. Other sessions must not reuse them,
@@ -145,6 +147,7 @@ impl Registry {
             activity: Mutex::new(Activity {
                 since: Instant::now(),
                 statement: None,
+                database: None,
                 backends: Vec::new(),
                 is_interrupted: false,
                 is_cancelled: false,

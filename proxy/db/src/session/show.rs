@@ -2,6 +2,10 @@
 
 use std::sync::Arc;
 
+use diwan_mysql::Done;
+use diwan_sharding::Format;
+
+use super::client::Ending;
 use super::{CommandError, Session, Visible};
 
 fn text(text: impl Into<Vec<u8>>) -> Option<Vec<u8>> {
@@ -9,6 +13,19 @@ fn text(text: impl Into<Vec<u8>>) -> Option<Vec<u8>> {
 }
 
 impl Session {
+    /// Sends a whole result set.
+    async fn show(
+        &mut self,
+        columns: &[(&str, bool)],
+        rows: &[Vec<Option<Vec<u8>>>],
+        format: Format,
+    ) -> Result<(), CommandError> {
+        self.client.table(columns, rows, format).await?;
+        self.client.end(Ending::Rows, Done::default());
+        self.context.row_count = -1;
+        Ok(())
+    }
+
     /// Returns the sessions that this user may see, each with its user name.
     fn seen(&self) -> Vec<(Arc<Visible>, String)> {
         let all = self.cluster.sessions.all().into_iter();
@@ -21,19 +38,20 @@ impl Session {
             .collect()
     }
 
-    pub(super) async fn show_databases(&mut self) -> Result<(), CommandError> {
-        let mut names = vec![
-            "information_schema".to_owned(),
-            self.cluster.settings.database.clone(),
-        ];
+    pub(super) async fn show_databases(&mut self, format: Format) -> Result<(), CommandError> {
+        let own = self
+            .cluster
+            .databases_of(&self.user)
+            .map(|database| database.name.clone());
+        let mut names: Vec<String> = own.chain(["information_schema".to_owned()]).collect();
         names.sort();
         let rows: Vec<_> = names.into_iter().map(|name| vec![text(name)]).collect();
-        Ok(self.client.table(&[("Database", false)], &rows).await?)
+        self.show(&[("Database", false)], &rows, format).await
     }
 
     /// Handles `SHOW PROCESSLIST` with MariaDB's columns. `State` shows why a session holds
     /// connections.
-    pub(super) async fn show_processes(&mut self) -> Result<(), CommandError> {
+    pub(super) async fn show_processes(&mut self, format: Format) -> Result<(), CommandError> {
         let mut rows = Vec::new();
         for (session, user) in self.seen() {
             let activity = session.activity();
@@ -56,7 +74,7 @@ impl Session {
                 text(session.id.to_string()),
                 text(user),
                 text(session.peer.to_string()),
-                text(self.cluster.settings.database.clone()),
+                activity.database.clone().and_then(text),
                 text(command),
                 text(activity.since.elapsed().as_secs().to_string()),
                 text(state.join(", ")),
@@ -73,12 +91,12 @@ impl Session {
             ("State", false),
             ("Info", false),
         ];
-        Ok(self.client.table(&columns, &rows).await?)
+        self.show(&columns, &rows, format).await
     }
 
     /// Handles `SHOW SESSIONS`, which lists each session's connections and the reasons for holding
     /// them.
-    pub(super) async fn show_sessions(&mut self) -> Result<(), CommandError> {
+    pub(super) async fn show_sessions(&mut self, format: Format) -> Result<(), CommandError> {
         let sources = &self.cluster.settings.sources;
         let mut rows = Vec::new();
         for (session, user) in self.seen() {
@@ -109,7 +127,7 @@ impl Session {
             ("Connections", false),
             ("Kept for", false),
         ];
-        Ok(self.client.table(&columns, &rows).await?)
+        self.show(&columns, &rows, format).await
     }
 
     /// Reads the warnings of a statement from the connections that ran it.
@@ -121,13 +139,27 @@ impl Session {
             if !sources[..at].contains(source)
                 && let Ok(rows) = held.backend.rows(b"SHOW WARNINGS").await
             {
-                self.notes.extend(rows);
+                self.add_notes(rows);
             }
         }
     }
 
+    /// Adds the rows of a server's `SHOW WARNINGS`, with logical names.
+    pub(super) fn add_notes(&mut self, rows: Vec<Vec<Option<Vec<u8>>>>) {
+        for mut row in rows {
+            if let Some(Some(message)) = row.last_mut() {
+                *message = self.client.names.message(message);
+            }
+            self.notes.push(row);
+        }
+    }
+
     /// Handles `SHOW WARNINGS` and `SHOW ERRORS`.
-    pub(super) async fn show_diagnostics(&mut self, sql: &[u8]) -> Result<(), CommandError> {
+    pub(super) async fn show_diagnostics(
+        &mut self,
+        sql: &[u8],
+        format: Format,
+    ) -> Result<(), CommandError> {
         let words = String::from_utf8_lossy(sql).to_ascii_uppercase();
         let only_errors = words.contains("ERRORS");
         let is_wanted =
@@ -141,9 +173,9 @@ impl Session {
                 "warning_count"
             };
             let name = format!("@@session.{name}");
-            return Ok(self.client.table(&[(&name, true)], &[vec![count]]).await?);
+            return self.show(&[(&name, true)], &[vec![count]], format).await;
         }
         let columns = [("Level", false), ("Code", true), ("Message", false)];
-        Ok(self.client.table(&columns, &rows).await?)
+        self.show(&columns, &rows, format).await
     }
 }

@@ -4,15 +4,37 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use diwan_clock::unix_ms;
 use diwan_mysql::{Done, Execute, Parameter, ServerError, Status};
-use diwan_sharding::{Access, Action, Argument, Merge, Part, Plan, Rejection};
+use diwan_sharding::{
+    Access, Action, Command, Format, FoundRows, Guard, LastId, Merge, Part, Plan, Rejection,
+};
 
 use super::client::{Client, Ending};
-use super::comments::resolved;
-use super::parameters::{parameter_of, value_of};
+
+use super::parameters::{arguments, value_of};
 use super::transaction::TransactionMode;
 use super::{CommandError, Session};
 use crate::backend::{Backend, BackendError, ResponseStart, Row};
 use crate::cluster::ReadPreference;
+
+/// The errors of a query that the shards cannot answer, or whose merge needs too much memory.
+const UNMERGEABLE: [u16; 2] = [1235, 1038];
+
+/// Returns the value of FOUND_ROWS() after a query on `backend` has sent this many rows.
+pub(super) async fn found_rows(
+    source: FoundRows,
+    sent: u64,
+    backend: Option<&mut Backend>,
+) -> Option<u64> {
+    match source {
+        // Without a row, the number of rows that the offset has skipped is unknown.
+        FoundRows::Sent { offset } => {
+            (sent > 0 || offset == 0).then(|| offset.saturating_add(sent))
+        }
+        FoundRows::OnServer => Box::pin(backend?.number(b"SELECT FOUND_ROWS()"))
+            .await
+            .ok()?,
+    }
+}
 
 /// Sends one part of a statement to a server, as a prepared statement if there are parameters.
 pub(crate) async fn send(
@@ -24,15 +46,7 @@ pub(crate) async fn send(
         return backend.send_query(&part.sql).await;
     };
     let statement = backend.prepare(&part.sql).await?;
-    let null = parameter_of(&diwan_sharding::Value::Null);
-    let own: Vec<Parameter> = part
-        .parameters
-        .iter()
-        .map(|argument| match argument {
-            Argument::Client(at) => parameters.get(*at).unwrap_or(&null).clone(),
-            Argument::New(value) => parameter_of(value),
-        })
-        .collect();
+    let own = arguments(&part.parameters, parameters);
     let own: Vec<&Parameter> = own.iter().collect();
     backend.send(&Execute::write(statement.id, &own)).await
 }
@@ -70,8 +84,11 @@ impl From<BackendError> for Interruption {
 
 /// Relays a response unchanged, except for its final packet, which is returned. A slow client
 /// applies backpressure to the server.
-async fn relay(client: &mut Client, backend: &mut Backend) -> Result<(Ending, Done), Interruption> {
-    let mut first = backend.answer().await.map_err(Interruption::Silence)?;
+pub(super) async fn relay(
+    client: &mut Client,
+    backend: &mut Backend,
+    mut first: ResponseStart,
+) -> Result<(Ending, Done), Interruption> {
     loop {
         let (ending, done) = match first {
             ResponseStart::Done(done) => (Ending::Ok, done),
@@ -117,49 +134,104 @@ impl Session {
         parameters: Option<&[Parameter]>,
     ) -> Result<(), CommandError> {
         self.cluster.counters.statements.fetch_add(1, Relaxed);
+        let format = if parameters.is_some() {
+            Format::Binary
+        } else {
+            Format::Text
+        };
         // These statements bypass the planner.
         if is_just(sql, ["SHOW", "SESSIONS"]) {
-            return self.show_sessions().await;
+            return self.show_sessions(format).await;
         }
-        if is_just(sql, ["UNLOCK", "TABLES"]) {
-            return self.unlock_tables().await;
+        if is_just(sql, ["UNLOCK", "TABLES"]) || is_just(sql, ["UNLOCK", "TABLE"]) {
+            self.unlock_tables().await?;
+            self.finish(Ending::Ok, Done::default());
+            return Ok(());
         }
-        let is_empty = sql.trim_ascii().is_empty();
-        let meant = resolved(sql, self.cluster.dialect, &self.context);
-        let sql = &*meant;
-        let plan = match self.plan(sql, parameters.unwrap_or_default()) {
+        let plan = self.plan(sql, parameters.unwrap_or_default());
+        if !matches!(
+            plan,
+            Ok(Plan {
+                action: Action::Session(Command::ShowDiagnostics),
+                ..
+            })
+        ) {
+            self.forget_notes();
+        }
+        let (ending, done) = match plan {
             // A statement that contains only comments succeeds without running.
-            Err(refusal) if refusal.number == 1065 && !is_empty => {
-                self.finish(Ending::Ok, Done::default());
-                return Ok(());
-            }
-            plan => plan?,
+            Err(rejection) if rejection.number == 1065 => (Ending::Ok, Done::default()),
+            // The rare paths are boxed, so that they do not enlarge the future of every statement.
+            Ok(Plan {
+                action: Action::Session(command),
+                ..
+            }) => return Box::pin(self.command(command, sql, format)).await,
+            plan => self.run_or_federate(plan, sql, parameters).await?,
         };
-        match plan.action {
-            Action::Session(command) => {
-                if !matches!(command, diwan_sharding::Command::ShowDiagnostics) {
-                    self.forget_notes();
-                }
-                self.command(command, sql).await
-            }
-            Action::Run { .. } => {
-                self.forget_notes();
-                let (ending, done) = self.run_plan(plan, sql, parameters).await?;
-                self.finish(ending, done);
-                Ok(())
-            }
-        }
+        self.finish(ending, done);
+        Ok(())
     }
 
     pub(super) fn plan(&mut self, sql: &[u8], parameters: &[Parameter]) -> Result<Plan, Rejection> {
-        let names_autocommit = sql
-            .windows(10)
-            .any(|it| it.eq_ignore_ascii_case(b"autocommit"));
-        self.shows_autocommit = !self.commits_itself && names_autocommit;
-        self.context.last_insert_id = self.last_insert_id;
+        self.shows_autocommit = !self.commits_itself
+            && sql
+                .windows(10)
+                .any(|it| it.eq_ignore_ascii_case(b"autocommit"));
+        let is_error = |note: &&Vec<Option<Vec<u8>>>| matches!(note.first(), Some(Some(level)) if level == b"Error");
+        self.context.warning_count = self.notes.len();
+        self.context.error_count = self.notes.iter().filter(is_error).count();
         self.context.now_ms = unix_ms();
         let values: Vec<_> = parameters.iter().map(value_of).collect();
-        self.cluster.planner.plan(sql, &values, &self.context)
+        self.database.planner.plan(sql, &values, &self.context)
+    }
+
+    /// Executes a plan, or runs the statement as a federation if the shards cannot answer it.
+    pub(super) async fn run_or_federate(
+        &mut self,
+        plan: Result<Plan, Rejection>,
+        sql: &[u8],
+        parameters: Option<&[Parameter]>,
+    ) -> Result<(Ending, Done), CommandError> {
+        match self.attempt(plan, sql, parameters).await? {
+            Ok(response) => Ok(response),
+            Err(rejection) => Box::pin(self.federate(sql, parameters, rejection)).await,
+        }
+    }
+
+    /// Executes a plan. The inner error means that the statement was rejected before it had any
+    /// effect, so that another plan may be tried.
+    pub(super) async fn attempt(
+        &mut self,
+        plan: Result<Plan, Rejection>,
+        sql: &[u8],
+        parameters: Option<&[Parameter]>,
+    ) -> Result<Result<(Ending, Done), ServerError>, CommandError> {
+        let results = self.client.results;
+        let may_repeat = matches!(
+            plan,
+            Err(_)
+                | Ok(Plan {
+                    action: Action::Run {
+                        merge: Merge::Rows(_),
+                        ..
+                    },
+                    ..
+                })
+        );
+        let outcome = match plan {
+            Ok(plan) => self.run_plan(plan, sql, parameters).await,
+            Err(rejection) => Err(rejection.into()),
+        };
+        match outcome {
+            Err(CommandError::Told(error))
+                if may_repeat
+                    && UNMERGEABLE.contains(&error.number)
+                    && results == self.client.results =>
+            {
+                Ok(Err(error))
+            }
+            outcome => outcome.map(Ok),
+        }
     }
 
     /// Executes a plan and writes its response, except for the final packet.
@@ -169,75 +241,131 @@ impl Session {
         sql: &[u8],
         parameters: Option<&[Parameter]>,
     ) -> Result<(Ending, Done), CommandError> {
-        let Action::Run { parts, merge } = plan.action else {
+        let Action::Run { parts, .. } = &plan.action else {
             return Ok((Ending::Ok, Done::default()));
         };
         // DDL commits implicitly, except for DDL on temporary tables.
-        if plan.access == Access::Define && !plan.pins_connection {
-            self.commit_or_tell().await?;
+        if plan.access == Access::Define && (!plan.pins_connection || !plan.changes_schema) {
+            Box::pin(self.commit_or_tell()).await?;
         } else if !self.commits_itself && self.transaction.is_none() {
             self.begin(false, false);
         }
-        let sources = self.sources(&parts, plan.access)?;
-        self.refuse_torn_write(&sources, plan.access)?;
-        // A write with several parts needs a transaction to be atomic.
-        let is_divided = plan.access == Access::Write && parts.len() > 1;
+        // A write with several statements needs a transaction to be atomic.
+        let is_divided = plan.access == Access::Write && (parts.len() > 1 || plan.guard.is_some());
         // `SET TRANSACTION` applies to the next transaction, even if that is a single autocommit
         // statement.
         let is_special = plan.access != Access::Define && self.next_characteristics.is_some();
         let is_own = self.transaction.is_none() && (is_divided || is_special);
+        let sources = self.sources(parts, plan.access)?;
         if is_own {
             self.begin(false, false);
         }
-        let answered = match &merge {
-            Merge::Rows(merge) => self.run_merged(&parts, &sources, merge, parameters).await,
-            _ if parts.len() == 1 => {
-                self.run_one(&parts[0], sources[0], plan.access, parameters)
-                    .await
-            }
-            merge => self.run_all(&parts, &sources, merge, parameters).await,
-        };
-        let (ending, mut done) = match answered {
-            Ok(answered) => answered,
-            Err(trouble) => {
-                if is_own {
-                    self.roll_back().await;
-                }
-                return Err(trouble);
-            }
-        };
-        if done.warnings > 0 {
-            // Read the warnings now, before another session reuses these connections.
-            self.read_warnings(&sources).await;
+        let mut outcome = self.run_parts(&plan, &sources, sql, parameters).await;
+        // A statement that has failed may also have left state on its connections.
+        if plan.pins_connection {
+            self.pin(&sources, sql);
         }
+        if plan.sets_variables {
+            let learned = Box::pin(self.learn_user_variables(sources[0], sql)).await;
+            outcome = outcome.and_then(|response| learned.map(|()| response));
+        }
+        if is_own && outcome.is_ok() {
+            Box::pin(self.commit_or_tell()).await?;
+        } else if is_own {
+            Box::pin(self.roll_back()).await;
+        }
+        if plan.changes_schema && !plan.pins_connection {
+            Box::pin(self.cluster.read_schemas(&sources, self.core)).await;
+        }
+        outcome
+    }
+
+    /// Runs the parts of a plan, and reads what they have left on their connections before another
+    /// session can use those.
+    async fn run_parts(
+        &mut self,
+        plan: &Plan,
+        sources: &[usize],
+        sql: &[u8],
+        parameters: Option<&[Parameter]>,
+    ) -> Result<(Ending, Done), CommandError> {
+        let Action::Run { parts, merge } = &plan.action else {
+            return Ok((Ending::Ok, Done::default()));
+        };
+        self.refuse_torn_write(sources, plan.access, sql)?;
+        if let Some(guard) = &plan.guard {
+            Box::pin(self.verify(guard, parameters)).await?;
+        }
+        if plan.last_id == LastId::OnServer {
+            Box::pin(self.share_last_id(sources)).await?;
+        }
+        let (ending, mut done) = match merge {
+            Merge::Pass => {
+                self.run_one(&parts[0], sources[0], plan, parameters)
+                    .await?
+            }
+            Merge::Rows(merge) => {
+                Box::pin(self.run_merged(parts, sources, merge, parameters)).await?
+            }
+            Merge::Locks => (
+                Ending::Ok,
+                Box::pin(self.lock_tables(parts, sources)).await?,
+            ),
+            Merge::Definitions { tables, is_sharded } => (
+                Ending::Ok,
+                Box::pin(self.run_definitions(
+                    (parts, sources),
+                    (tables, *is_sharded),
+                    sql,
+                    parameters,
+                ))
+                .await?,
+            ),
+            merge => Box::pin(self.run_all(parts, sources, merge, parameters)).await?,
+        };
         if plan.access == Access::Write {
-            for source in &sources {
+            for source in sources {
                 if let Some(held) = self.held.get_mut(source) {
                     held.has_changed = true;
                 }
             }
         }
-        if plan.pins_connection {
-            self.pin(&sources, sql).await?;
+        if ending == Ending::Rows {
+            let backend = self.held.get_mut(&sources[0]).map(|held| &mut held.backend);
+            self.context.found_rows = found_rows(plan.found_rows, self.client.rows, backend).await;
         }
-        if is_own {
-            self.commit_or_tell().await?;
+        // These two strategies run further statements, and so read their warnings themselves.
+        if done.warnings > 0 && !matches!(merge, Merge::Copies { .. } | Merge::Definitions { .. }) {
+            Box::pin(self.read_warnings(sources)).await;
         }
-        if plan.changes_schema {
-            self.read_schemas(&sources).await;
-        }
-        if let Some(key) = plan.generated_key {
-            done.insert_id = key;
-        }
-        if done.insert_id != 0 {
-            self.last_insert_id = done.insert_id;
+        if plan.generated_key.is_some() || plan.last_id != LastId::Unchanged {
+            Box::pin(self.settle_keys(plan, sources, &mut done)).await?;
         }
         Ok((ending, done))
+    }
+
+    async fn verify(
+        &mut self,
+        guard: &Guard,
+        parameters: Option<&[Parameter]>,
+    ) -> Result<(), CommandError> {
+        let sources = self.sources(&guard.parts, Access::Lock)?;
+        let responses = self.read_all(&guard.parts, &sources, parameters).await?;
+        if responses.iter().all(|response| response.rows.is_empty()) {
+            Ok(())
+        } else {
+            Err(guard.rejection.clone().into())
+        }
     }
 
     /// Writes the final packet of a response.
     pub(crate) fn finish(&mut self, ending: Ending, mut done: Done) {
         done.warnings = done.warnings.saturating_add(self.own_warnings);
+        self.context.row_count = if ending == Ending::Ok {
+            done.affected_rows as i64
+        } else {
+            -1
+        };
         self.client.end(ending, done);
     }
 
@@ -249,15 +377,15 @@ impl Session {
         let wish = ReadPreference {
             access,
             is_in_transaction: self.transaction.is_some(),
-            needs_primary: self.held.values().any(|held| held.has_changed),
+            needs_primary: self
+                .held
+                .values()
+                .any(|held| held.has_changed || held.pin.is_some()),
         };
         let source = |part: &Part| {
-            let Some(chosen) = self.cluster.source(&part.source, &wish) else {
-                let text = format!("unknown data source {}", part.source);
-                return Err(ServerError::new(1105, b"HY000", text).into());
-            };
+            let chosen = self.cluster.source(&self.database, &part.source, &wish)?;
             // A transaction keeps its replica so that it reads one consistent snapshot.
-            let is_replica = |source: &usize| self.cluster.is_replica_of(&part.source, *source);
+            let is_replica = |source: &usize| self.database.is_replica_of(&part.source, *source);
             let kept = self.held.keys().copied().find(is_replica);
             Ok(kept.filter(|_| is_replica(&chosen)).unwrap_or(chosen))
         };
@@ -265,12 +393,22 @@ impl Session {
     }
 
     /// Rejects writes to several databases in a non-XA transaction, unless the transaction type is
-    /// LOCAL.
-    fn refuse_torn_write(&self, sources: &[usize], access: Access) -> Result<(), CommandError> {
+    /// LOCAL. An INSERT under `LOCK TABLES` is exempt, because that is how a dump is restored.
+    fn refuse_torn_write(
+        &self,
+        sources: &[usize],
+        access: Access,
+        sql: &[u8],
+    ) -> Result<(), CommandError> {
         let is_plain = self.transaction.as_ref().is_some_and(|open| {
             matches!(open.manner, TransactionMode::Plain(_)) && self.cluster.logs.is_some()
         });
-        if !is_plain || !matches!(access, Access::Write) {
+        let is_insert = || {
+            sql.trim_ascii_start()
+                .get(..6)
+                .is_some_and(|word| word.eq_ignore_ascii_case(b"INSERT"))
+        };
+        if !is_plain || access != Access::Write || self.has_table_locks() && is_insert() {
             return Ok(());
         }
         let mut written: Vec<usize> = self
@@ -287,7 +425,7 @@ impl Session {
             _ => Err(ServerError::new(
                 1235,
                 b"42000",
-                "a transaction WITH CONSISTENT SNAPSHOT cannot write to several databases; use BEGIN instead",
+                "a transaction under LOCK TABLES or WITH CONSISTENT SNAPSHOT cannot write to several databases; use BEGIN instead",
             )
             .into()),
         }
@@ -298,18 +436,21 @@ impl Session {
         &mut self,
         part: &Part,
         source: usize,
-        access: Access,
+        plan: &Plan,
         parameters: Option<&[Parameter]>,
     ) -> Result<(Ending, Done), CommandError> {
-        let mut is_repeatable = access == Access::Read && self.transaction.is_none();
+        let mut is_repeatable = plan.access == Access::Read
+            && plan.last_id != LastId::OnServer
+            && self.transaction.is_none();
         loop {
-            let mut held = match self.take(source).await {
-                Ok(held) => held,
-                Err(error) => return Err(self.fail(error).await),
-            };
+            let mut held = self.acquire(source).await?;
             is_repeatable &= held.pin.is_none();
-            let answered = match send(&mut held.backend, part, parameters).await {
-                Ok(()) => relay(&mut self.client, &mut held.backend).await,
+            let first = match send(&mut held.backend, part, parameters).await {
+                Ok(()) => held.backend.answer().await,
+                Err(error) => Err(error),
+            };
+            let answered = match first {
+                Ok(first) => relay(&mut self.client, &mut held.backend, first).await,
                 Err(error) => Err(Interruption::Silence(error)),
             };
             match answered {
@@ -364,36 +505,6 @@ impl Session {
                 CommandError::Ended(told)
             }
             _ => CommandError::Told(told),
-        }
-    }
-
-    /// Handles `UNLOCK TABLES`. Locks exist only if a hint routed `LOCK TABLES` to one server, but
-    /// backup tools send this statement regardless.
-    async fn unlock_tables(&mut self) -> Result<(), CommandError> {
-        for held in self.held.values_mut() {
-            if held.backend.has_locked_tables()
-                && let Err(error) = held.backend.control(&["UNLOCK TABLES"]).await
-            {
-                return Err(self.fail(error).await);
-            }
-        }
-        self.finish(Ending::Ok, Done::default());
-        Ok(())
-    }
-
-    async fn read_schemas(&mut self, sources: &[usize]) {
-        let mut sources = sources.to_vec();
-        sources.sort_unstable();
-        sources.dedup();
-        for source in sources {
-            let Ok(mut held) = self.take(source).await else {
-                continue;
-            };
-            // On failure, the monitoring task reads the schema later.
-            if let Err(error) = self.cluster.read_schema(&mut held.backend).await {
-                tracing::warn!(%error, "failed to read the database schema; will retry later");
-            }
-            self.keep(held);
         }
     }
 }

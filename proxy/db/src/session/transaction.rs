@@ -57,12 +57,12 @@ async fn undo(held: &mut Held) -> bool {
     let Some(branch) = held.branch.take() else {
         return true;
     };
-    let _ = match branch {
+    let undone = match branch {
         Some(branch) => xa::undo(&mut held.backend, &branch).await,
         None => held.backend.control(&["ROLLBACK"]).await,
     };
     held.has_changed = false;
-    held.backend.is_clean()
+    held.backend.is_clean() || undone.is_ok() && held.backend.has_locked_tables()
 }
 
 impl Session {
@@ -70,7 +70,9 @@ impl Session {
     pub(crate) fn begin(&mut self, is_read_only: bool, is_snapshot: bool) {
         let characteristics = self.next_characteristics.take();
         let manner = match &self.cluster.logs {
-            Some(logs) if !is_read_only && !is_snapshot => TransactionMode::Xa(logs.begin()),
+            Some(logs) if !is_read_only && !is_snapshot && !self.has_table_locks() => {
+                TransactionMode::Xa(logs.begin())
+            }
             _ => {
                 let mut wishes = Vec::new();
                 if is_snapshot {
@@ -105,6 +107,12 @@ impl Session {
             if transaction.is_read_only {
                 status |= Status::READ_ONLY;
             }
+        }
+        if self.context.no_backslash_escapes {
+            status |= Status::NO_BACKSLASH_ESCAPES;
+        }
+        if self.context.ansi_quotes && self.cluster.dialect.is_mariadb {
+            status |= Status::ANSI_QUOTES;
         }
         self.client.status = status;
         self.visible.activity().is_in_transaction = self.transaction.is_some();
@@ -141,6 +149,10 @@ impl Session {
                     all.push(start.into_bytes())
                 }
                 Some(branch)
+            }
+            TransactionMode::Plain(_) if held.backend.has_locked_tables() => {
+                all.push(b"SET SESSION autocommit = 0".to_vec());
+                None
             }
             TransactionMode::Plain(begin) => {
                 all.push(begin.clone());
@@ -190,6 +202,18 @@ impl Session {
         members.map(|(source, _)| *source)
     }
 
+    /// Returns the missing grant if the transaction needs a two-phase commit that the proxy could
+    /// not complete after a crash.
+    fn unrecoverable(&self) -> Option<String> {
+        let writers = self.held.values().filter(|held| {
+            held.branch.is_some() && (held.has_changed || held.backend.has_written())
+        });
+        let problem = writers
+            .clone()
+            .find_map(|held| self.cluster.missing_grant(held.backend.source));
+        problem.filter(|_| writers.count() > 1)
+    }
+
     /// Commits the open transaction and returns the outcome.
     pub(crate) async fn commit(&mut self) -> Outcome {
         let Some(transaction) = &self.transaction else {
@@ -201,6 +225,16 @@ impl Session {
             let text = format!("rolled back: the connection to {name} was lost");
             self.roll_back().await;
             return Outcome::RolledBack(ServerError::new(1180, b"40001", text));
+        }
+        if matches!(transaction.manner, TransactionMode::Xa(_))
+            && let Some(problem) = self.unrecoverable()
+        {
+            self.roll_back().await;
+            return Outcome::RolledBack(ServerError::new(
+                1227,
+                b"42000",
+                format!("rolled back: {problem}"),
+            ));
         }
         let Some(transaction) = self.transaction.take() else {
             return Outcome::Committed;

@@ -10,6 +10,8 @@ use diwan_mysql::{
     Reply, ServerError, read_column_count, read_text_row, write_packet,
 };
 
+use diwan_sharding::Column;
+
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The response to a statement.
@@ -17,6 +19,9 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct QueryResult {
     /// Row values, with the string `NULL` for NULL.
     pub rows: Vec<Vec<String>>,
+    /// The payloads of the rows, if they are in the binary format.
+    pub binary: Vec<Vec<u8>>,
+    pub columns: Vec<Column>,
     pub done: Done,
 }
 
@@ -171,14 +176,16 @@ impl Client {
         }
         if first[0] == 0 {
             let done = Done::read(&first).map_err(io::Error::other)?;
-            let rows = Vec::new();
-            return Ok(Ok(QueryResult { rows, done }));
+            return Ok(Ok(QueryResult {
+                done,
+                ..QueryResult::default()
+            }));
         }
-        let columns = read_column_count(&first).map_err(io::Error::other)?;
-        for _ in 0..columns {
-            self.read()?;
+        let mut columns = Vec::new();
+        for _ in 0..read_column_count(&first).map_err(io::Error::other)? {
+            columns.push(Column::read(&self.read()?, false).unwrap());
         }
-        self.rows()
+        Ok(self.rows()?.map(|result| QueryResult { columns, ..result }))
     }
 
     fn rows(&mut self) -> io::Result<Result<QueryResult, ServerError>> {
@@ -198,7 +205,10 @@ impl Client {
             };
             // Binary rows start with a zero byte. Tests compare them without decoding.
             let row = match payload.first() {
-                Some(0) => vec![format!("{payload:?}")],
+                Some(0) => {
+                    answer.binary.push(payload.clone());
+                    vec![format!("{payload:?}")]
+                }
                 _ => read_text_row(&payload)
                     .unwrap()
                     .into_iter()
@@ -229,6 +239,12 @@ impl Client {
     pub fn ok(&mut self, sql: &str) -> QueryResult {
         self.query(sql)
             .unwrap_or_else(|error| panic!("{sql}: {error}"))
+    }
+
+    /// Creates an empty database, replacing any that has this name.
+    pub fn recreate(&mut self, name: &str) {
+        self.ok(&format!("DROP DATABASE IF EXISTS `{name}`"));
+        self.ok(&format!("CREATE DATABASE `{name}` CHARACTER SET utf8mb4"));
     }
 
     /// Runs a statement and returns its formatted rows.

@@ -13,9 +13,9 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-pub use client::Client;
+pub use client::{Client, QueryResult};
 pub use relay::{Relay, Watch};
-pub use servers::{Server, servers};
+pub use servers::{Server, is_mysql, servers};
 
 /// Returns a ShardingSphere configuration. `account`, `transfer` and `item` are sharded by ID,
 /// `rate` is a broadcast table, and other tables are on a single database.
@@ -74,9 +74,7 @@ impl Running {
     pub fn in_front_of(addresses: &[SocketAddr], name: &str) -> Self {
         for server in servers() {
             let mut client = server.client("");
-            client.ok(&format!(
-                "CREATE OR REPLACE DATABASE `{name}` CHARACTER SET utf8mb4"
-            ));
+            client.recreate(name);
         }
         Self::with(addresses, name, |text| text, None)
     }

@@ -1,5 +1,5 @@
-//! MariaDB servers with private data directories. They stop when the test process exits, even if it
-//! is killed.
+//! Database servers with private data directories. They stop when the test process exits, even if
+//! it is killed. They are MariaDB, unless `MYSQLD` names the program of a MySQL server.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -23,18 +23,38 @@ pub struct Server {
     guard: Option<Child>,
 }
 
+/// Options that make a MySQL server small and quick to start.
+const MYSQL_OPTIONS: &str =
+    "--mysqlx=OFF --innodb-redo-log-capacity=8M --innodb-doublewrite=OFF --skip-log-bin";
+
+fn mysqld() -> Option<String> {
+    std::env::var("MYSQLD").ok()
+}
+
+pub fn is_mysql() -> bool {
+    mysqld().is_some()
+}
+
 fn install(folder: &Path) {
     let log = File::create(folder.join("install.log")).unwrap();
     let user = String::from_utf8(Command::new("id").arg("-un").output().unwrap().stdout).unwrap();
-    let status = Command::new("mariadb-install-db")
+    let options = if is_mysql() {
+        format!("--initialize-insecure {MYSQL_OPTIONS}")
+    } else {
+        "--auth-root-authentication-method=normal --skip-test-db".to_owned()
+    };
+    let status = Command::new(mysqld().unwrap_or_else(|| "mariadb-install-db".to_owned()))
         .arg("--no-defaults")
         .arg(format!("--datadir={}", folder.join("data").display()))
         .arg(format!("--tmpdir={}", folder.display()))
         .arg(format!("--user={}", user.trim()))
-        .args(["--auth-root-authentication-method=normal", "--skip-test-db"])
+        .args(options.split(' '))
+        .stderr(log.try_clone().unwrap())
         .stdout(log)
         .status();
-    assert!(status.unwrap().success(), "mariadb-install-db");
+    assert!(status.unwrap().success(), "cannot create a data directory");
+    // Each copy of a MySQL directory must get its own server UUID.
+    let _ = std::fs::remove_file(folder.join("data/auto.cnf"));
 }
 
 impl Server {
@@ -67,10 +87,13 @@ impl Server {
         let folder = self.folder.path().display();
         let user =
             String::from_utf8(Command::new("id").arg("-un").output().unwrap().stdout).unwrap();
-        // The server does not notice that its parent exits, but `cat` does.
+        let program = mysqld().map_or("mariadbd --no-defaults".to_owned(), |path| {
+            format!("{path} --no-defaults {MYSQL_OPTIONS}")
+        });
+        // The server does not notice that its parent exits, but `read` does.
         let script = format!(
-            "mariadbd --no-defaults --datadir={folder}/data --tmpdir={folder} --user={} --bind-address=127.0.0.1 --port={} --socket={folder}/socket \
-             --pid-file={folder}/pid --innodb-buffer-pool-size=32M --innodb-lock-wait-timeout=30 --max-connections=300 {} \
+            "{program} --datadir={folder}/data --tmpdir={folder} --user={} --bind-address=127.0.0.1 --port={} --socket={folder}/socket \
+             --pid-file={folder}/pid --innodb-buffer-pool-size=32M --max-allowed-packet=16M --innodb-lock-wait-timeout=30 --max-connections=300 {} \
              >{folder}/log 2>&1 </dev/null & server=$!; read -r word; kill -9 $server; [ \"$word\" = keep ] || rm -rf {folder}",
             user.trim(),
             self.port,
@@ -85,7 +108,7 @@ impl Server {
         while let Err(error) = Client::connect(self.address(), "root", "", "") {
             assert!(
                 began.elapsed() < WAIT_TIMEOUT,
-                "MariaDB does not start: {error}"
+                "the server does not start: {error}"
             );
             std::thread::sleep(Duration::from_millis(50));
         }

@@ -65,6 +65,31 @@ impl Expression {
                     right.evaluate(variables)
                 }
             }
+            Self::Collect(list, name, body) => {
+                let Value::List(items) = list.evaluate(variables)? else {
+                    return Err("collect needs a list or a range".to_owned());
+                };
+                let mut results = Vec::with_capacity(items.len());
+                for item in &items {
+                    let Value::Key(key) = item else {
+                        return Err(format!("collect cannot be applied to {item}"));
+                    };
+                    // A closure that contained another one could run for a very long time.
+                    if variables.iter().any(|(outer, _)| outer.is_empty()) {
+                        return Err("collect cannot be nested".to_owned());
+                    }
+                    let inner = [&[(&**name, key), ("", key)], variables].concat();
+                    match body.evaluate(&inner)? {
+                        Value::List(_) => {
+                            return Err(
+                                "the closure of collect must return a single value".to_owned()
+                            );
+                        }
+                        result => results.push(result),
+                    }
+                }
+                Ok(Value::List(results))
+            }
             Self::As(value, kind) => convert(value.evaluate(variables)?, kind),
             Self::Call(value, name, arguments) => {
                 let arguments: Result<Vec<Value>, _> =
@@ -162,6 +187,11 @@ fn calculate(operator: &str, left: Value, right: Value) -> Result<Value, String>
                 _ => order.is_ge(),
             }));
         }
+        "&" | "|" | "^" | "<<" | ">>" | ">>>" => {
+            return bits(operator, &left, &right)
+                .map(Value::Key)
+                .ok_or_else(nothing);
+        }
         ".." | "..<" => return range(&left, &right, operator == "..<"),
         "+" if width(&left).is_none() || width(&right).is_none() => {
             return Ok(Value::Key(Key::Text(format!("{left}{right}"))));
@@ -207,6 +237,32 @@ fn calculate(operator: &str, left: Value, right: Value) -> Result<Value, String>
         }
     };
     value.map(Value::Key).ok_or_else(nothing)
+}
+
+/// Applies a bitwise operator. A shift has the type of its left operand, and uses only the low bits
+/// of its distance.
+fn bits(operator: &str, left: &Key, right: &Key) -> Option<Key> {
+    let (own, other) = (
+        width(left).filter(|it| *it < 2)?,
+        width(right).filter(|it| *it < 2)?,
+    );
+    let (value, operand) = (left.long()?, right.long()?);
+    let is_long = own == 1 || other == 1 && !operator.starts_with(['<', '>']);
+    let distance = operand & if is_long { 63 } else { 31 };
+    let result = match operator {
+        "&" => value & operand,
+        "|" => value | operand,
+        "^" => value ^ operand,
+        "<<" => value << distance,
+        ">>" => value >> distance,
+        _ if is_long => (value as u64 >> distance) as i64,
+        _ => i64::from(value as u32 >> distance),
+    };
+    Some(if is_long {
+        Key::Long(result)
+    } else {
+        Key::Int(result as i32)
+    })
 }
 
 fn decimal(operator: &str, left: &Key, right: &Key) -> Option<Key> {

@@ -17,18 +17,23 @@ pub(crate) enum Expression {
     Choice(Box<Expression>, Box<Expression>, Box<Expression>),
     /// A conversion: `value as type`.
     As(Box<Expression>, String),
+    /// `list.collect { .. }`, with the name of the closure's parameter and its body.
+    Collect(Box<Expression>, String, Box<Expression>),
     /// A method call: `value.method(..)`. The call is static if the value is a capitalised name
     /// such as `Math`.
     Call(Box<Expression>, String, Vec<Expression>),
 }
 
 /// Binary operators, from lowest to highest precedence.
-const OPERATORS: [&[&str]; 8] = [
+const OPERATORS: [&[&str]; 11] = [
     &["||"],
     &["&&"],
+    &["|"],
+    &["^"],
+    &["&"],
     &["==", "!="],
     &["<=", ">=", "<", ">"],
-    &["..<", ".."],
+    &["..<", "..", "<<", ">>>", ">>"],
     &["+", "-"],
     &["*", "/", "%"],
     &["**"],
@@ -68,6 +73,9 @@ impl Expression {
                 Self::Choice(again(condition), again(left), again(right))
             }
             Self::As(value, kind) => Self::As(again(value), kind.clone()),
+            Self::Collect(list, name, body) => {
+                Self::Collect(again(list), name.clone(), again(body))
+            }
             Self::Call(value, name, arguments) => {
                 Self::Call(again(value), name.clone(), all(arguments))
             }
@@ -148,9 +156,10 @@ impl<'a> Parser<'a> {
         let mut count = 0;
         loop {
             let operator = operators.iter().copied().find(|sign| {
-                // Do not match `*` as the first half of `**`.
-                let is_power = *sign == "*" && self.rest().starts_with("**");
-                !is_power && self.takes(sign)
+                // Do not match `*` as the first half of `**`, and likewise for `&&` and `||`.
+                let is_doubled =
+                    ["*", "&", "|"].contains(sign) && self.rest().starts_with(&sign.repeat(2));
+                !is_doubled && self.takes(sign)
             });
             let Some(operator) = operator else {
                 return Ok(left);
@@ -186,6 +195,10 @@ impl<'a> Parser<'a> {
                 let name = self
                     .name()
                     .ok_or_else(|| self.problem("expected a method name"))?;
+                if name == "collect" && self.takes("{") {
+                    value = self.closure(value)?;
+                    continue;
+                }
                 if !self.takes("(") {
                     return Err(self.problem("expected '('"));
                 }
@@ -199,6 +212,52 @@ impl<'a> Parser<'a> {
                 value = Expression::As(Box::new(value), kind);
             } else {
                 return Ok(value);
+            }
+        }
+        Err(self.problem("the expression is too long"))
+    }
+
+    /// Parses the closure of `collect`, after its opening brace.
+    fn closure(&mut self, list: Expression) -> Result<Expression, String> {
+        let start = self.at;
+        let parameter = self.name().filter(|_| self.takes("->"));
+        if parameter.is_none() {
+            self.at = start;
+        }
+        let body = self.choice()?;
+        if !self.takes("}") {
+            return Err(self.problem("expected '}'"));
+        }
+        let parameter = parameter.unwrap_or_else(|| "it".to_owned());
+        Ok(Expression::Collect(
+            Box::new(list),
+            parameter,
+            Box::new(body),
+        ))
+    }
+
+    /// Parses a string after its opening quote. `${..}` in double quotes becomes a concatenation.
+    fn string(&mut self, quote: char) -> Result<Expression, String> {
+        let mut value: Option<Expression> = None;
+        for _ in 0..DEPTH_MAX {
+            let rest = &self.text[self.at..];
+            let end = rest.find([quote, '\\', '$']);
+            let end = end.ok_or_else(|| self.problem("unterminated string"))?;
+            let append = |value: Option<Expression>, next| match value {
+                Some(value) => Expression::Binary("+", Box::new(value), Box::new(next)),
+                None => next,
+            };
+            let text = append(value, constant(Key::Text(rest[..end].to_owned())));
+            self.at += end;
+            if self.takes(&quote.to_string()) {
+                return Ok(text);
+            }
+            if quote != '"' || !self.takes("${") && !self.takes("$->{") {
+                return Err(self.problem("escapes and `$name` in strings are not supported"));
+            }
+            value = Some(append(Some(text), self.choice()?));
+            if !self.takes("}") {
+                return Err(self.problem("expected '}'"));
             }
         }
         Err(self.problem("the expression is too long"))
@@ -234,18 +293,7 @@ impl<'a> Parser<'a> {
         }
         for quote in ['\'', '"'] {
             if self.takes(&quote.to_string()) {
-                let rest = &self.text[self.at..];
-                let end = rest
-                    .find(quote)
-                    .ok_or_else(|| self.problem("unterminated string"))?;
-                let text = rest[..end].to_owned();
-                if text.contains(['\\', '$']) {
-                    return Err(
-                        self.problem("escapes and interpolation in strings are not supported")
-                    );
-                }
-                self.at += end + 1;
-                return Ok(constant(Key::Text(text)));
+                return self.string(quote);
             }
         }
         if self.rest().starts_with(|it: char| it.is_ascii_digit()) {

@@ -63,11 +63,13 @@ impl Column {
     }
 
     /// Widens this column so that it also holds the values of `other`, or returns false if that is
-    /// impossible. As in a UNION, integers get the wider type, or DECIMAL if their signedness
-    /// differs.
+    /// impossible. As in a UNION, integers get the wider type. Servers disagree on the type for
+    /// signed and unsigned integers together.
     pub(crate) fn widen(&mut self, other: &Self) -> bool {
-        let is_mixed = self.is_integer() && (self.flags ^ other.flags) & UNSIGNED != 0;
-        if self.kind == other.kind && self.collation == other.collation && !is_mixed {
+        if self.is_integer() && other.is_integer() && (self.flags ^ other.flags) & UNSIGNED != 0 {
+            return false;
+        }
+        if self.kind == other.kind && self.collation == other.collation {
             return true;
         }
         let width = |column: &Self| match column.kind {

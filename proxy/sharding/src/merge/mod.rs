@@ -9,10 +9,14 @@ mod value;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashSet};
+use std::sync::Arc;
 
 pub use column::Column;
+pub(crate) use column::{read_text, write_text};
+pub use row::write_row;
+pub(crate) use value::kind;
 
-use crate::Rejection;
+use crate::{DDL_RECORD_PREFIX, LogicalNames, Rejection};
 pub(crate) use formula::{Formula, Operation};
 use group::Groups;
 use row::Row;
@@ -46,6 +50,10 @@ pub struct RowMerge {
     pub(crate) renames_values: bool,
     /// LIKE pattern that filters the first column.
     pub(crate) like: Option<Vec<u8>>,
+    /// Names to translate in rows that describe one table, as those of SHOW INDEX do.
+    pub(crate) described: Option<Arc<LogicalNames>>,
+    /// Whether all parts are the same SELECT on different shards, and so have the same columns.
+    pub(crate) is_uniform: bool,
 }
 
 /// Strategy for combining rows into groups.
@@ -73,12 +81,19 @@ pub(crate) struct SortKey {
 impl RowMerge {
     /// Returns whether the parts' rows can simply be concatenated in any order.
     pub(crate) fn is_plain(&self) -> bool {
-        let tables = self.tables.clone();
+        let (tables, is_uniform) = (self.tables.clone(), self.is_uniform);
         *self
             == Self {
                 tables,
+                is_uniform,
                 ..Self::default()
             }
+    }
+
+    /// Returns whether the parts are read one after another and have the same columns. A part then
+    /// needs to start only when the previous ones have ended.
+    pub fn is_sequential(&self) -> bool {
+        self.is_uniform && self.order.is_empty() && self.grouping == Grouping::None
     }
 }
 
@@ -86,8 +101,6 @@ impl RowMerge {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Weight {
     pub place: ColumnPosition,
-    /// Whether the sort key is valid only for collations that ignore trailing spaces.
-    pub must_be_padded: bool,
 }
 
 /// Position of a column in the parts' rows.
@@ -216,6 +229,7 @@ pub struct Merger {
     names: Vec<(Vec<u8>, Vec<u8>)>,
     renames_values: bool,
     like: Option<Vec<u8>>,
+    described: Option<Arc<LogicalNames>>,
     /// Sorted, deduplicated rows with replaced table names.
     listed: BTreeSet<Vec<Option<Vec<u8>>>>,
     distinct_parts: usize,
@@ -313,6 +327,7 @@ impl Merger {
             names: names.collect(),
             renames_values: merge.renames_values,
             like: merge.like.clone(),
+            described: merge.described.clone(),
             listed: BTreeSet::new(),
             distinct_parts: merge.distinct_parts,
             seen: HashSet::new(),
@@ -418,7 +433,10 @@ impl Merger {
                 match next {
                     None => return Ok(Step::Done),
                     Some((part, row)) => {
-                        let row = row.visible(&self.columns, self.format);
+                        let row = match &self.described {
+                            Some(names) => self.with_logical_names(&row, names),
+                            None => row.visible(&self.columns, self.format),
+                        };
                         if self.is_first(part, &row)? && self.counts() {
                             return Ok(Step::Row(row));
                         }
@@ -470,47 +488,51 @@ impl Merger {
         true
     }
 
+    /// Translates a row of SHOW CREATE TABLE or SHOW INDEX, whose first value is the table's name.
+    fn with_logical_names(&self, row: &Row, names: &LogicalNames) -> Vec<u8> {
+        let table = row.value(0).unwrap_or_default();
+        let logical = |(at, column): (usize, &Column)| {
+            let value = row.value(at)?;
+            Some(match &column.name[..] {
+                _ if at == 0 => names.table(value).to_vec(),
+                b"Key_name" => names
+                    .constraint(value, table)
+                    .unwrap_or_else(|| value.to_vec()),
+                b"Create Table" | b"Create View" => names.definition(value),
+                _ => value.to_vec(),
+            })
+        };
+        let values: Vec<_> = self.columns.iter().enumerate().map(logical).collect();
+        let values: Vec<_> = values.iter().map(Option::as_deref).collect();
+        row::write(&values, &self.columns, self.format)
+    }
+
     fn list(&mut self, row: &Row) -> Result<(), Rejection> {
         let mut values = row.values();
         values.truncate(self.columns.len());
-        for value in values.iter_mut().flatten() {
-            for (physical, logical) in &self.names {
-                if replace_name(value, physical, logical) {
-                    break;
-                }
-            }
+        if let Some(Some(table)) = values.first_mut()
+            && let Some((_, logical)) = self
+                .names
+                .iter()
+                .find(|(physical, _)| table.eq_ignore_ascii_case(physical))
+        {
+            table.clone_from(logical);
         }
         let first = values
             .first()
             .and_then(Option::as_deref)
             .unwrap_or_default();
-        if self
-            .like
-            .as_ref()
-            .is_none_or(|pattern| is_like(first, pattern))
+        if !first.starts_with(DDL_RECORD_PREFIX.as_bytes())
+            && self
+                .like
+                .as_ref()
+                .is_none_or(|pattern| is_like(first, pattern))
         {
             self.take(row.payload.len())?;
             self.listed.insert(values);
         }
         Ok(())
     }
-}
-
-/// Replaces a physical table name that is either the whole value or quoted within it. Returns
-/// whether it was found.
-fn replace_name(value: &mut Vec<u8>, physical: &[u8], logical: &[u8]) -> bool {
-    if value.eq_ignore_ascii_case(physical) {
-        *value = logical.to_vec();
-        return true;
-    }
-    let quoted = [b"`", physical, b"`"].concat();
-    let found = value
-        .windows(quoted.len())
-        .position(|part| part.eq_ignore_ascii_case(&quoted));
-    if let Some(at) = found {
-        value.splice(at + 1..at + 1 + physical.len(), logical.iter().copied());
-    }
-    found.is_some()
 }
 
 /// Matches a LIKE pattern: `%` matches any sequence, `_` matches one byte, and a backslash escapes
@@ -607,20 +629,21 @@ pub(crate) fn comparable(
     columns: &[Column],
 ) -> Result<usize, Rejection> {
     let column = &columns[at];
-    if column.has_plain_order() {
+    // A string has the binary collation if `character_set_results` is binary, so prefer its sort key.
+    if column.has_plain_order() && (weight.is_none() || !column.is_string()) {
         return Ok(at);
     }
-    let found = weight.and_then(|weight| Some((weight, weight.place.find(columns)?)));
-    match found {
-        Some((weight, at)) if !weight.must_be_padded || column.is_padded() => Ok(at),
-        _ => {
+    // Servers order JSON values by their type and content, for which there is no sort key.
+    let weight = weight.filter(|_| column.kind != kind::JSON);
+    weight
+        .and_then(|weight| weight.place.find(columns))
+        .ok_or_else(|| {
             let name = String::from_utf8_lossy(&column.name);
-            Err(Rejection::unsupported(
+            Rejection::unsupported(
                 format!(
                     "cannot order {name} across shards, because the order depends on its collation"
                 ),
                 "Use a plain table column instead",
-            ))
-        }
-    }
+            )
+        })
 }

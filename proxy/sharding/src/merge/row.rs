@@ -97,6 +97,19 @@ pub(crate) fn converted(payload: Vec<u8>, from: &[Column], to: &[Column]) -> Opt
     Row::read(write(&values, to, Format::Binary), to, Format::Binary)
 }
 
+/// Encodes a row whose values are given as text.
+pub fn write_row(values: &[Option<Vec<u8>>], columns: &[Column], format: Format) -> Vec<u8> {
+    let encoded = |(value, column): (&Option<Vec<u8>>, &Column)| {
+        column.value(&column.sortable(value.as_deref(), Format::Text)?, format)
+    };
+    let values: Vec<_> = values.iter().zip(columns).map(encoded).collect();
+    write(
+        &values.iter().map(Option::as_deref).collect::<Vec<_>>(),
+        columns,
+        format,
+    )
+}
+
 pub(crate) fn write(values: &[Option<&[u8]>], columns: &[Column], format: Format) -> Vec<u8> {
     let mut out = Vec::with_capacity(values.iter().flatten().map(|it| it.len() + 3).sum());
     match format {

@@ -82,22 +82,23 @@ impl Column {
         matches!(self.kind, DATE | DATETIME | TIMESTAMP | TIME)
     }
 
+    pub(crate) fn is_number(&self) -> bool {
+        self.is_integer() && self.kind != kind::YEAR || self.is_decimal() || self.is_double()
+    }
+
+    pub(crate) fn is_string(&self) -> bool {
+        !self.is_integer()
+            && !self.is_decimal()
+            && !self.is_double()
+            && !self.is_time()
+            && self.kind != kind::BIT
+    }
+
     /// Returns whether the column sorts by its bytes or numeric value, and not by a collation or an
     /// ENUM, SET or JSON order.
     pub(crate) fn has_plain_order(&self) -> bool {
-        let is_text =
-            !self.is_integer() && !self.is_decimal() && !self.is_double() && !self.is_time();
         let is_listed = self.flags & (ENUM | SET) != 0 || self.kind == kind::JSON;
-        !is_listed && (!is_text || self.kind == kind::BIT || self.collation == BINARY_COLLATION)
-    }
-
-    /// Returns whether the column's collation ignores trailing spaces. Source:
-    /// information_schema.COLLATIONS of MariaDB 10.11 and MySQL 8 for the IDs of NO PAD collations.
-    pub(crate) fn is_padded(&self) -> bool {
-        match self.collation {
-            255..=323 | 1024..=2047 => false,
-            collation => collation < 2048 || collation & 4 == 0,
-        }
+        !is_listed && (!self.is_string() || self.collation == BINARY_COLLATION)
     }
 
     /// Decodes a value for comparison, or returns `None` if it is malformed.

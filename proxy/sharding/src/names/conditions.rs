@@ -5,7 +5,7 @@ use crate::syntax::{Column, Comparison, Expression, ExpressionKind, Item, ItemVa
 
 /// The rows to which a condition applies.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scope {
+pub(crate) enum Scope {
     /// All rows of the query block.
     All,
     /// Only the matched rows of an outer join. The members in this index range form the nullable
@@ -178,7 +178,7 @@ impl<'s> Names<'s, '_> {
         let is_plain = query.others.is_empty()
             && query.limit.is_none()
             && select.group.is_empty()
-            && !select.has_windows()
+            && !select.has_windows(query)
             && !select.is_one_row(self.lexed);
         let item = match &select.items[..] {
             [item] if is_plain => item

@@ -10,10 +10,12 @@ mod walk;
 
 use std::collections::HashMap;
 
+pub(crate) use conditions::Scope;
+
 use crate::lexer::Lexed;
 use crate::rules::Rules;
 use crate::schema::{self, Schema};
-use crate::syntax::{At, Column, Expression, ExpressionKind, Query, Select, TableName};
+use crate::syntax::{At, Column, Expression, ExpressionKind, Query, Select, Span, TableName};
 
 /// Placement of a table across the data sources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +49,8 @@ pub(crate) enum MemberKind<'s> {
         place: TableLocation,
         columns: Option<&'s schema::Table>,
         has_alias: bool,
+        /// The table's name in the FROM clause.
+        name: TableName,
     },
     /// A subquery or common table expression, with its SELECT blocks and the column names that are
     /// known.
@@ -113,9 +117,33 @@ pub(crate) enum Limit<'s> {
 #[derive(Clone, Debug)]
 struct Common {
     name: String,
+    /// The tokens from the name to the closing parenthesis of the query.
+    span: Span,
+    is_recursive: bool,
     blocks: Vec<usize>,
     columns: Vec<Option<String>>,
     is_read: bool,
+}
+
+/// The parts of a statement, in the order of their analysis.
+#[derive(Default)]
+pub(crate) struct Trace<'s> {
+    /// All queries, including the branches of a UNION. A query precedes those inside it.
+    pub queries: Vec<(&'s Query, Role)>,
+    /// The WHERE and ON conditions, each with its block.
+    pub conditions: Vec<(usize, &'s Expression, Scope)>,
+    /// The column references, each with its block.
+    pub columns: Vec<(usize, &'s Column)>,
+    pub common_reads: Vec<CommonRead>,
+}
+
+/// A reference to a common table expression.
+#[derive(Clone, Copy)]
+pub(crate) struct CommonRead {
+    pub at: At,
+    pub has_alias: bool,
+    pub definition: Span,
+    pub is_recursive: bool,
 }
 
 pub(crate) struct Names<'s, 'l> {
@@ -126,8 +154,8 @@ pub(crate) struct Names<'s, 'l> {
     pub members: Vec<Member<'s>>,
     pub blocks: Vec<Block<'s>>,
     pub mentions: Vec<Mention>,
-    /// Calls of functions whose value the proxy's session supplies.
-    pub calls: Vec<Expression>,
+    /// Details for a federation. They are recorded only if this is set before the analysis.
+    pub trace: Option<Trace<'s>>,
     variables: Vec<Variable>,
     links: Vec<Vec<Link>>,
     limits: Vec<(usize, Limit<'s>, bool)>,
@@ -155,7 +183,7 @@ impl<'s, 'l> Names<'s, 'l> {
             members: Vec::new(),
             blocks: Vec::new(),
             mentions: Vec::new(),
-            calls: Vec::new(),
+            trace: None,
             variables: Vec::new(),
             links: Vec::new(),
             limits: Vec::new(),
@@ -200,6 +228,11 @@ impl<'s, 'l> Names<'s, 'l> {
                     _ => members().find(|(at, _)| self.has_column(*at, &name) == Some(true)),
                 },
             };
+            // A member with unknown columns may hide the column of an outer block.
+            let may_hide = || members().any(|(at, _)| self.has_column(at, &name).is_none());
+            if found.is_none() && qualifier.is_none() && may_hide() {
+                return None;
+            }
             match (found, self.blocks.get(block)?.parent) {
                 (Some((member, _)), _) => return Some((member, name)),
                 (None, Some(parent)) => block = parent,
@@ -209,7 +242,7 @@ impl<'s, 'l> Names<'s, 'l> {
     }
 
     /// Returns whether a member has a column, or `None` if its columns are unknown.
-    fn has_column(&self, member: usize, name: &str) -> Option<bool> {
+    pub(crate) fn has_column(&self, member: usize, name: &str) -> Option<bool> {
         match &self.members[member].kind {
             MemberKind::Table { columns, .. } => {
                 let columns = &(*columns)?.columns;

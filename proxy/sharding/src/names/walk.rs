@@ -1,21 +1,13 @@
 //! Single pass over a statement that resolves table names and collects the conditions on columns.
 
 use super::conditions::Scope;
-use super::{Block, Common, Link, Member, MemberKind, Mention, Names, Role, TableLocation};
+use super::{
+    Block, Common, CommonRead, Link, Member, MemberKind, Mention, Names, Role, TableLocation,
+};
 use crate::syntax::{
     Body, Expression, ExpressionKind, Item, ItemValue, JoinKind, Order, Query, Select, Source,
-    TableName,
+    Span, TableName,
 };
-
-/// Functions whose value comes from the proxy's session instead of a server.
-const SESSION_CALLS: [&str; 6] = [
-    "LAST_INSERT_ID",
-    "CONNECTION_ID",
-    "DATABASE",
-    "SCHEMA",
-    "FOUND_ROWS",
-    "ROW_COUNT",
-];
 
 impl<'s> Names<'s, '_> {
     /// Analyses a query and returns the blocks of its SELECTs.
@@ -25,12 +17,21 @@ impl<'s> Names<'s, '_> {
         parent: Option<usize>,
         role: Role,
     ) -> Vec<usize> {
+        if let Some(trace) = &mut self.trace {
+            trace.queries.push((query, role));
+        }
         let known = self.common.len();
         for common in &query.with {
             let name = self.lexed.name(common.name).to_lowercase();
+            let span = Span {
+                from: common.name,
+                to: common.query.span.to + 1,
+            };
             if common.recursive {
                 self.common.push(Common {
                     name: name.clone(),
+                    span,
+                    is_recursive: true,
                     blocks: Vec::new(),
                     columns: vec![None],
                     is_read: false,
@@ -48,6 +49,8 @@ impl<'s> Names<'s, '_> {
             };
             self.common.push(Common {
                 name,
+                span,
+                is_recursive: common.recursive,
                 blocks,
                 columns,
                 is_read: false,
@@ -64,6 +67,9 @@ impl<'s> Names<'s, '_> {
         if let Some(&first) = blocks.first() {
             self.subqueries.insert(query.span.from, first);
             self.order(&query.order, first);
+            for table in &query.locked {
+                self.qualifier(table.database, table.name, first);
+            }
         }
         self.common.truncate(known);
         blocks
@@ -116,8 +122,15 @@ impl<'s> Names<'s, '_> {
     /// Analyses a WHERE clause.
     pub(crate) fn condition(&mut self, condition: Option<&'s Expression>, block: usize) {
         if let Some(condition) = condition {
-            self.expression(condition, block);
-            self.restrict(condition, block, Scope::All);
+            self.filter(condition, block, Scope::All);
+        }
+    }
+
+    fn filter(&mut self, condition: &'s Expression, block: usize, scope: Scope) {
+        self.expression(condition, block);
+        self.restrict(condition, block, scope);
+        if let Some(trace) = &mut self.trace {
+            trace.conditions.push((block, condition, scope));
         }
     }
 
@@ -140,14 +153,31 @@ impl<'s> Names<'s, '_> {
         match source {
             Source::Nothing => {}
             Source::Table { name, alias } => self.table(*name, *alias, block, nullable),
+            Source::JsonTable { document, alias } => {
+                self.expression(document, block);
+                let name = alias.map(|at| self.lexed.name(at).to_lowercase());
+                self.derived(
+                    name.unwrap_or_default(),
+                    Vec::new(),
+                    vec![None],
+                    block,
+                    nullable,
+                    false,
+                );
+            }
             Source::Derived {
                 query,
                 alias,
                 columns,
+                is_lateral,
             } => {
-                // A derived table cannot refer to other tables of the same FROM clause.
-                let parent = self.blocks[block].parent;
-                let blocks = self.query(query, parent, Role::Derived);
+                // Only a LATERAL table can refer to other tables of the same FROM clause. It is evaluated for
+                // each of their rows, like a subquery in an expression.
+                let blocks = if *is_lateral {
+                    self.query(query, Some(block), Role::Expression)
+                } else {
+                    self.query(query, self.blocks[block].parent, Role::Derived)
+                };
                 let names = if columns.is_empty() {
                     self.outputs(&blocks)
                 } else {
@@ -163,7 +193,7 @@ impl<'s> Names<'s, '_> {
                     names,
                     block,
                     nullable,
-                    true,
+                    !is_lateral,
                 );
             }
             Source::Join(join) => {
@@ -184,8 +214,7 @@ impl<'s> Names<'s, '_> {
                     JoinKind::Right => Scope::Matched(first, middle),
                 };
                 if let Some(on) = &join.on {
-                    self.expression(on, block);
-                    self.restrict(on, block, scope);
+                    self.filter(on, block, scope);
                 }
                 let mut shared: Vec<String> = join
                     .using
@@ -237,6 +266,14 @@ impl<'s> Names<'s, '_> {
             if std::mem::replace(&mut common.is_read, true) {
                 self.repeated = Some(own.clone());
             }
+            if let Some(trace) = &mut self.trace {
+                trace.common_reads.push(CommonRead {
+                    at: name.name,
+                    has_alias: alias.is_some(),
+                    definition: common.span,
+                    is_recursive: common.is_recursive,
+                });
+            }
             let Common {
                 blocks, columns, ..
             } = common.clone();
@@ -255,6 +292,7 @@ impl<'s> Names<'s, '_> {
                 place,
                 columns,
                 has_alias: alias.is_some(),
+                name,
             },
             nullable,
         });
@@ -290,7 +328,7 @@ impl<'s> Names<'s, '_> {
         // whole groups, and no LIMIT or window depends on row positions.
         let may_enter = is_own
             && query.limit.is_none()
-            && !select.has_windows()
+            && !select.has_windows(query)
             && !select.is_one_row(self.lexed);
         for (item, name) in select.items.iter().zip(&columns) {
             let found = item.column().and_then(|column| self.column(inner, column));
@@ -324,6 +362,9 @@ impl<'s> Names<'s, '_> {
     pub(crate) fn expression(&mut self, expression: &'s Expression, block: usize) {
         match &expression.kind {
             ExpressionKind::Column(column) => {
+                if let Some(trace) = &mut self.trace {
+                    trace.columns.push((block, column));
+                }
                 if let Some(table) = column.table {
                     self.qualifier(column.database, table, block);
                 }
@@ -332,14 +373,6 @@ impl<'s> Names<'s, '_> {
             | ExpressionKind::Exists(query)
             | ExpressionKind::InQuery(_, query) => {
                 self.query(query, Some(block), Role::Expression);
-            }
-            ExpressionKind::Call(call) => {
-                let is_session = SESSION_CALLS
-                    .iter()
-                    .any(|name| self.lexed.is(call.name, name));
-                if is_session && call.arguments.is_empty() {
-                    self.calls.push(expression.clone());
-                }
             }
             _ => {}
         }

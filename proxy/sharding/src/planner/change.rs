@@ -4,31 +4,43 @@ use std::sync::Arc;
 
 use super::place::Placement;
 use super::{Request, select};
+use crate::constant::{Literal, written};
 use crate::names::{Limit, MemberKind, Names, Role, TableLocation};
-use crate::rewrite::{Rewriter, table_edits};
+use crate::rewrite::{Bit, Edit, Rewriter, Written, table_edits};
 use crate::route::Route;
-use crate::syntax::{Column, Delete, Expression, ExpressionKind, Update};
-use crate::{Access, Merge, Part, Plan, Rejection};
+use crate::schema::{Class, RANDOM_FUNCTIONS};
+use crate::syntax::{Column, Delete, Expression, ExpressionKind, Filter, Update};
+use crate::{Access, Guard, Merge, Part, Plan, Rejection};
 
 fn refuse<T>(reason: impl Into<String>, remedy: &str) -> Result<T, Rejection> {
     Err(Rejection::unsupported(reason, remedy))
 }
 
-/// Non-deterministic functions, which would return a different value on each server.
-const UNLIKE: [&str; 5] = ["RAND", "UUID", "UUID_SHORT", "SYSDATE", "RANDOM_BYTES"];
+impl<'s> Names<'s, '_> {
+    pub(super) fn assignments(&mut self, all: &'s [(Column, Expression)], block: usize) {
+        for (column, value) in all {
+            if let Some(table) = column.table {
+                self.qualifier(column.database, table, block);
+            }
+            self.expression(value, block);
+        }
+    }
+
+    pub(super) fn selection(&mut self, filter: &'s Filter, block: usize) {
+        self.condition(filter.condition.as_ref(), block);
+        for order in &filter.order {
+            self.expression(&order.value, block);
+        }
+    }
+}
 
 impl<'s> Request<'s> {
     pub(super) fn update(&self, update: &'s Update) -> Result<Plan, Rejection> {
         let mut names = self.names();
         let block = names.block(None, Role::Top);
         names.source(&update.source, block, false);
-        for (column, value) in &update.set {
-            if let Some(table) = column.table {
-                names.qualifier(column.database, table, block);
-            }
-            names.expression(value, block);
-        }
-        names.condition(update.condition.as_ref(), block);
+        names.assignments(&update.set, block);
+        names.selection(&update.filter, block);
         let mut targets = Vec::new();
         for (column, _) in &update.set {
             match names.column(block, column) {
@@ -41,7 +53,7 @@ impl<'s> Request<'s> {
                 }
             }
         }
-        if let Some(plan) = self.broadcast(&names, &targets, update.has_limit)? {
+        if let Some(plan) = self.broadcast(&names, &targets, update.filter.has_limit)? {
             return Ok(plan);
         }
         let placement = self.place(&names)?;
@@ -49,13 +61,117 @@ impl<'s> Request<'s> {
             &names,
             &placement,
             &targets,
-            update.condition.as_ref(),
-            update.has_limit,
+            update.filter.condition.as_ref(),
+            update.filter.has_limit,
         )?;
-        for (column, value) in &update.set {
-            self.check_stays(&names, &placement, block, column, value)?;
+        let mut unproven = Vec::new();
+        for assignment @ (column, value) in &update.set {
+            if let Err(rejection) = self.check_stays(&names, &placement, block, column, value) {
+                if update.filter.condition.is_none()
+                    || !self.is_comparable(&names, block, assignment)
+                {
+                    return Err(rejection);
+                }
+                unproven.push((assignment, rejection));
+            }
         }
-        self.change(&names, placement, Access::Write)
+        match (
+            &update.filter.condition,
+            unproven.first().map(|(_, rejection)| rejection.clone()),
+        ) {
+            (Some(condition), Some(rejection)) => {
+                let keys: Vec<_> = unproven
+                    .into_iter()
+                    .map(|(assignment, _)| assignment)
+                    .collect();
+                self.guarded(&names, &placement, (update, condition), &keys, rejection)
+            }
+            _ => self.change(&names, placement, false),
+        }
+    }
+
+    /// Returns whether comparing a shard key with its new value shows that the assignment keeps it.
+    fn is_comparable(
+        &self,
+        names: &Names<'s, '_>,
+        block: usize,
+        (column, value): &(Column, Expression),
+    ) -> bool {
+        let definition = names
+            .column(block, column)
+            .and_then(|(member, name)| names.definition(member, &name));
+        let (Some(definition), Some(literal)) = (definition, self.constants().known(value)) else {
+            return false;
+        };
+        // The number 7 equals the string '07', which belongs to another shard than '7'.
+        let is_converted = matches!(definition.class, Class::Text { .. } | Class::Binary)
+            && !matches!(literal, Literal::Text(_));
+        !is_converted && written(&literal, Some(definition), false).is_ok()
+    }
+
+    /// Plans an UPDATE that assigns shard keys, as an ORM does when it saves a whole row. A locking read
+    /// verifies that all matching rows already have these values.
+    fn guarded(
+        &self,
+        names: &Names<'s, '_>,
+        placement: &Placement,
+        (update, condition): (&Update, &Expression),
+        keys: &[&(Column, Expression)],
+        rejection: Rejection,
+    ) -> Result<Plan, Rejection> {
+        let lexed = self.lexed;
+        let range = lexed.bytes(condition.span.from, condition.span.to);
+        let comparisons = |before: &str| {
+            let mut bits = vec![Bit::Text(before.to_owned())];
+            for (column, value) in keys {
+                let first = column.database.or(column.table).unwrap_or(column.name);
+                bits.push(Bit::Copy(lexed.bytes(first, column.name + 1)));
+                bits.push(Bit::Text(" <=> (".to_owned()));
+                bits.push(Bit::Copy(lexed.bytes(value.span.from, value.span.to)));
+                bits.push(Bit::Text(") AND ".to_owned()));
+            }
+            bits.pop();
+            bits.push(Bit::Text("))".to_owned()));
+            // Session values are part of the table edits, so that the copies also have them.
+            let edits = vec![
+                Edit::replace(range.start..range.start, "("),
+                Edit {
+                    range: range.end..range.end,
+                    with: bits,
+                },
+            ];
+            Ok::<_, Rejection>(Rewriter::new(
+                lexed,
+                [table_edits(names), self.session_edits()?].concat(),
+                edits,
+            ))
+        };
+        // Under READ COMMITTED, a row with another key may appear after the read. The UPDATE skips it.
+        let (unchanged, changed) = (comparisons(") AND (")?, comparisons(") AND NOT (")?);
+        let (mut parts, mut reads) = (Vec::new(), Vec::new());
+        for shard in &placement.parts {
+            let name = |member: usize| shard.table(self, names, member);
+            parts.push(self.part(shard.source, unchanged.write(0..lexed.end, &name)));
+            let mut read = Written::default();
+            read.push("SELECT 1 FROM ");
+            changed.write_range(
+                lexed.bytes(update.source_span.from, update.source_span.to),
+                &name,
+                &mut read,
+            );
+            read.push(" WHERE ");
+            changed.write_range(range.clone(), &name, &mut read);
+            read.push(" LIMIT 1 FOR UPDATE");
+            reads.push(self.part(shard.source, read));
+        }
+        let guard = Some(Box::new(Guard {
+            parts: reads,
+            rejection,
+        }));
+        Ok(Plan {
+            guard,
+            ..self.run(parts, Merge::Sum, Access::Write)
+        })
     }
 
     pub(super) fn delete(&self, delete: &'s Delete) -> Result<Plan, Rejection> {
@@ -78,25 +194,23 @@ impl<'s> Request<'s> {
         if targets.is_empty() {
             targets.push(0);
         }
-        names.condition(delete.condition.as_ref(), block);
-        if let Some(plan) = self.broadcast(&names, &targets, delete.has_limit)? {
+        names.selection(&delete.filter, block);
+        for value in delete.returning.iter().flatten() {
+            names.expression(value, block);
+        }
+        if let Some(plan) = self.broadcast(&names, &targets, delete.filter.has_limit)? {
             return Ok(plan);
         }
         let placement = self.place(&names)?;
-        if delete.returning && placement.parts.len() > 1 {
-            return refuse(
-                "RETURNING across shards is not supported",
-                "Select the rows before deleting them",
-            );
-        }
+
         self.check(
             &names,
             &placement,
             &targets,
-            delete.condition.as_ref(),
-            delete.has_limit,
+            delete.filter.condition.as_ref(),
+            delete.filter.has_limit,
         )?;
-        self.change(&names, placement, Access::Write)
+        self.change(&names, placement, delete.returning.is_some())
     }
 
     /// Plans a change whose target is a broadcast table. Returns `None` for other targets.
@@ -124,11 +238,15 @@ impl<'s> Request<'s> {
                 "Select the rows by their key",
             );
         }
-        self.change_everywhere(names).map(Some)
+        self.change_everywhere(names, false).map(Some)
     }
 
     /// Plans a statement on broadcast tables for every data source.
-    pub(super) fn change_everywhere(&self, names: &Names<'s, '_>) -> Result<Plan, Rejection> {
+    pub(super) fn change_everywhere(
+        &self,
+        names: &Names<'s, '_>,
+        generates_keys: bool,
+    ) -> Result<Plan, Rejection> {
         let other = names.members.iter().find(|member| {
             matches!(&member.kind, MemberKind::Table { place, .. } if *place != TableLocation::Broadcast)
         });
@@ -141,20 +259,19 @@ impl<'s> Request<'s> {
                 "Read the values in a separate statement",
             );
         }
-        let is_unlike = |at: usize| {
-            self.lexed.is(at + 1, "(") && UNLIKE.iter().any(|name| self.lexed.is(at, name))
-        };
+        let is_unlike =
+            |at: usize| self.lexed.is(at + 1, "(") && self.lexed.is_any(at, &RANDOM_FUNCTIONS);
         if self.rules.sources.len() > 1 && (0..self.lexed.tokens.len()).any(is_unlike) {
             return refuse(
                 "a non-deterministic function would write a different value to each data source",
                 "Generate the value in the application",
             );
         }
-        let rewriter = Rewriter::new(self.lexed, table_edits(names), self.call_edits(names)?);
+        let rewriter = Rewriter::new(self.lexed, table_edits(names), self.session_edits()?);
         let parts = (0..self.rules.sources.len())
             .map(|source| self.part(source, rewriter.write(0..self.lexed.end, &|_| None)));
         let parts: Vec<Part> = parts.collect();
-        Ok(self.run(parts, Merge::Same, Access::Write))
+        Ok(self.run(parts, Merge::Copies { generates_keys }, Access::Write))
     }
 
     /// Verifies that a change can safely run on several shards.
@@ -249,7 +366,7 @@ impl<'s> Request<'s> {
         } else {
             refuse(
                 format!(
-                    "{}.{name} is a shard key, and the new value belongs to another shard",
+                    "{}.{name} is a shard key, and the new value may belong to another shard",
                     table.name
                 ),
                 "Delete the row and insert it again, in one transaction",
@@ -262,14 +379,19 @@ impl<'s> Request<'s> {
         &self,
         names: &Names<'s, '_>,
         placement: Placement,
-        access: Access,
+        is_returning: bool,
     ) -> Result<Plan, Rejection> {
-        let rewriter = Rewriter::new(self.lexed, table_edits(names), self.call_edits(names)?);
+        let rewriter = Rewriter::new(self.lexed, table_edits(names), self.session_edits()?);
         let parts = placement.parts.iter().map(|shard| {
             let name = |member: usize| -> Option<Arc<str>> { shard.table(self, names, member) };
             self.part(shard.source, rewriter.write(0..self.lexed.end, &name))
         });
         let parts: Vec<Part> = parts.collect();
-        Ok(self.run(parts, Merge::Sum, access))
+        let merge = if is_returning {
+            Merge::Returning
+        } else {
+            Merge::Sum
+        };
+        Ok(self.run(parts, merge, Access::Write))
     }
 }

@@ -1,13 +1,14 @@
-//! Planning of DDL and SHOW. DDL runs on all shards of a table, whereas one shard serves a SHOW.
+//! Planning of DDL, which runs on all shards of a table.
 
 use std::sync::Arc;
 
 use super::Request;
 use crate::lexer::Kind;
-use crate::merge::{ColumnPosition as At, RowMerge};
+use crate::logical_names::{new_constraint, stored_names};
+use crate::merge::RowMerge;
 use crate::names::TableLocation;
-use crate::rewrite::{Edit, Rewriter};
-use crate::syntax::{Definition, Inspected, Inspection, TableName, Verb};
+use crate::rewrite::{Edit, identifier};
+use crate::syntax::{Definition, NameUse, TableName, Verb};
 use crate::{Access, Merge, Part, Plan, Rejection};
 
 fn refuse<T>(reason: impl Into<String>, remedy: impl Into<String>) -> Result<T, Rejection> {
@@ -21,9 +22,20 @@ struct Shard {
 }
 
 impl Request<'_> {
-    fn table_place(&self, name: TableName) -> TableLocation {
-        let names = self.names();
-        names.place(name).0
+    /// Returns the data source of each shard or copy of a table, with its name if that differs.
+    pub(super) fn physical_tables(&self, name: TableName) -> Vec<(usize, Option<Arc<str>>)> {
+        match self.location(name) {
+            TableLocation::Sharded(table) => self.rules.tables[table]
+                .nodes
+                .iter()
+                .map(|node| (node.source, Some(node.table.clone())))
+                .collect(),
+            place => self
+                .sources(place)
+                .into_iter()
+                .map(|source| (source, None))
+                .collect(),
+        }
     }
 
     fn sources(&self, place: TableLocation) -> Vec<usize> {
@@ -40,8 +52,84 @@ impl Request<'_> {
     }
 
     pub(super) fn define(&self, definition: &Definition) -> Result<Plan, Rejection> {
-        let mut all = definition.tables.iter().chain(&definition.references);
-        let main = self.table_place(definition.tables[0]);
+        let (parts, tables) = match self.definition_parts(definition, Vec::new()) {
+            // DROP TABLE can list tables that are sharded differently, so drop them one by one.
+            Err(_) if definition.verb == Verb::Drop && definition.tables.len() > 1 => {
+                self.separate_parts(definition)?
+            }
+            found => found?,
+        };
+        if definition.verb == Verb::Maintain {
+            let merge = match parts.len() {
+                1 => Merge::Pass,
+                _ => Merge::Rows(Arc::new(RowMerge::default())),
+            };
+            // All maintenance statements except CHECKSUM TABLE commit implicitly.
+            let access = if self.lexed.is(0, "CHECKSUM") {
+                Access::Lock
+            } else {
+                Access::Define
+            };
+            return Ok(self.run(parts, merge, access));
+        }
+        // These statements can simply be repeated after a failure.
+        let is_repeatable = definition.verb == Verb::Truncate
+            || definition.is_temporary
+            || self.lexed.is_any(
+                self.lexed.tokens.len().saturating_sub(2),
+                &["DISABLE", "ENABLE"],
+            );
+        let is_sharded = self.location(definition.tables[0]).is_sharded();
+        let merge = if is_repeatable {
+            Merge::Same
+        } else {
+            Merge::Definitions { tables, is_sharded }
+        };
+        Ok(Plan {
+            changes_schema: true,
+            pins_connection: definition.is_temporary,
+            ..self.run(parts, merge, Access::Define)
+        })
+    }
+
+    fn separate_parts(
+        &self,
+        definition: &Definition,
+    ) -> Result<(Vec<Part>, Vec<String>), Rejection> {
+        let first_token = |name: &TableName| name.database.unwrap_or(name.name);
+        let (from, to) = (
+            first_token(&definition.tables[0]),
+            definition.tables[definition.tables.len() - 1].name + 1,
+        );
+        let (mut parts, mut tables) = (Vec::new(), Vec::new());
+        for name in &definition.tables {
+            let others = [
+                self.lexed.bytes(from, first_token(name)),
+                self.lexed.bytes(name.name + 1, to),
+            ];
+            let removals = others
+                .into_iter()
+                .filter(|range| !range.is_empty())
+                .map(|range| Edit::replace(range, ""));
+            let alone = Definition {
+                tables: vec![*name],
+                ..definition.clone()
+            };
+            let (more_parts, more_tables) = self.definition_parts(&alone, removals.collect())?;
+            parts.extend(more_parts);
+            tables.extend(more_tables);
+        }
+        Ok((parts, tables))
+    }
+
+    /// Returns the statement for each shard, and the quoted name of the first table in each.
+    fn definition_parts(
+        &self,
+        definition: &Definition,
+        common_edits: Vec<Edit>,
+    ) -> Result<(Vec<Part>, Vec<String>), Rejection> {
+        let all = definition.tables.iter().chain(&definition.references);
+        let main = self.location(definition.tables[0]);
         if let Some(at) = definition.other {
             let names_divided = self.names_divided(at);
             let is_divided = matches!(main, TableLocation::Sharded(_) | TableLocation::Broadcast)
@@ -60,15 +148,14 @@ impl Request<'_> {
             }
         }
         // The first table with several data nodes determines the shards for all others.
-        let divided =
-            all.clone()
-                .map(|&name| self.table_place(name))
-                .find_map(|place| match place {
-                    TableLocation::Sharded(table) if self.rules.tables[table].nodes.len() > 1 => {
-                        Some(table)
-                    }
-                    _ => None,
-                });
+        let divided = all
+            .map(|&name| self.location(name))
+            .find_map(|place| match place {
+                TableLocation::Sharded(table) if self.rules.tables[table].nodes.len() > 1 => {
+                    Some(table)
+                }
+                _ => None,
+            });
         let shards: Vec<Shard> = match (divided, main) {
             (Some(table), _) => {
                 let nodes = self.rules.tables[table].nodes.iter().enumerate();
@@ -79,11 +166,21 @@ impl Request<'_> {
                 nodes.map(shard).collect()
             }
             (None, main) => {
-                let places = definition.tables.iter().map(|&name| self.table_place(name));
+                let places = definition.tables.iter().map(|&name| self.location(name));
                 let sharded = places.clone().find(|place| {
                     matches!(place, TableLocation::Sharded(_) | TableLocation::Single(_))
                 });
-                let sources = self.sources(sharded.unwrap_or(main));
+                // A new view or copy belongs to the data source of the tables that it reads. Temporary
+                // tables are always in the default data source, because the schema does not list them.
+                let read = definition
+                    .other
+                    .filter(|_| !definition.is_temporary)
+                    .into_iter()
+                    .flat_map(|at| at..self.lexed.tokens.len());
+                let read = read
+                    .map(|at| self.location_of_token(at))
+                    .find(|place| matches!(place, TableLocation::Single(_)));
+                let sources = self.sources(sharded.or(read).unwrap_or(main));
                 sources
                     .into_iter()
                     .map(|source| Shard { source, node: None })
@@ -96,7 +193,7 @@ impl Request<'_> {
                 Verb::Drop | Verb::Alter | Verb::Create | Verb::Truncate
             );
         for &name in &definition.tables {
-            let place = self.table_place(name);
+            let place = self.location(name);
             let follows = match (place, divided) {
                 (TableLocation::Sharded(table), Some(divided)) => {
                     self.rules.tables[table].binding == self.rules.tables[divided].binding
@@ -114,80 +211,78 @@ impl Request<'_> {
                 );
             }
         }
-        let has_sharded = all.any(|&name| self.table_place(name).is_sharded());
-        let mut parts = Vec::with_capacity(shards.len());
+        let (mut parts, mut tables) = (Vec::new(), Vec::new());
         for shard in &shards {
-            let mut edits = Vec::new();
-            let mut own = String::new();
-            for (number, &name) in definition
-                .tables
-                .iter()
-                .chain(&definition.references)
-                .enumerate()
-            {
-                let table = self.table_in(shard, name)?;
-                if number == 0 {
-                    own = table
-                        .as_deref()
-                        .map_or_else(|| self.lexed.name(name.name), ToOwned::to_owned);
-                }
-                edits.extend(self.name_edit(name, table));
+            let mut edits = common_edits.clone();
+            for &name in definition.tables.iter().chain(&definition.references) {
+                edits.extend(self.name_edit(name, self.table_in(shard, name)?));
             }
-            if has_sharded && main != TableLocation::Broadcast {
-                for &at in &definition.constraints {
-                    let text = String::from_utf8_lossy(self.lexed.text(at)).into_owned();
-                    let text = match self.lexed.kind(at) {
-                        Some(Kind::Name) => format!(
-                            "{}_{own}{}",
-                            &text[..text.len() - 1],
-                            &text[text.len() - 1..]
-                        ),
-                        _ => format!("{text}_{own}"),
-                    };
-                    edits.push(Edit::replace(self.lexed.bytes(at, at + 1), text));
+            let own = self.table_in(shard, definition.tables[0])?;
+            let own = own.unwrap_or_else(|| self.lexed.name(definition.tables[0].name).into());
+            for &(at, usage) in &definition.names {
+                let name = self.lexed.name(at);
+                let stored = self.stored_name(&name, usage, definition.tables[0], shard, &own);
+                if stored != name {
+                    let is_plain = self.lexed.kind(at) == Some(Kind::Word) && !stored.contains('-');
+                    edits.push(Edit::replace(
+                        self.lexed.bytes(at, at + 1),
+                        if is_plain {
+                            stored
+                        } else {
+                            identifier(&stored)
+                        },
+                    ));
                 }
             }
-            let written =
-                Rewriter::new(self.lexed, edits, Vec::new()).write(0..self.lexed.end, &|_| None);
-            parts.push(self.part(shard.source, written));
+            parts.push(self.part(shard.source, self.edited(edits)));
+            tables.push(identifier(&own));
         }
-        if definition.verb == Verb::Maintain {
-            let merge = match parts.len() {
-                1 => Merge::Pass,
-                _ => Merge::Rows(Arc::new(RowMerge::default())),
-            };
-            // All maintenance statements except CHECKSUM TABLE commit implicitly.
-            let access = if self.lexed.is(0, "CHECKSUM") {
-                Access::Lock
-            } else {
-                Access::Define
-            };
-            return Ok(self.run(parts, merge, access));
+        Ok((parts, tables))
+    }
+
+    /// Returns the name of an index or constraint in the physical table `own` of a shard.
+    fn stored_name(
+        &self,
+        name: &str,
+        usage: NameUse,
+        table: TableName,
+        shard: &Shard,
+        own: &str,
+    ) -> String {
+        let (logical, node) = (self.lexed.name(table.name), shard.node.unwrap_or(0));
+        let known = self.schema.table(&self.rules.sources[shard.source], own);
+        let exists =
+            |name: &String| known.is_some_and(|table| table.names.contains(&name.to_lowercase()));
+        if usage != NameUse::NewConstraint
+            && let Some(found) = stored_names(name, &logical, own, node)
+                .into_iter()
+                .find(exists)
+        {
+            return found;
         }
-        Ok(Plan {
-            changes_schema: true,
-            pins_connection: definition.is_temporary,
-            ..self.run(parts, Merge::Same, Access::Define)
-        })
+        if usage == NameUse::Index || own.eq_ignore_ascii_case(&logical) {
+            return name.to_owned();
+        }
+        let neighbours = self
+            .physical_tables(table)
+            .into_iter()
+            .filter(|(source, _)| *source == shard.source);
+        new_constraint(name, own, node, neighbours.count() == 1)
     }
 
     /// Returns whether any token from `from` on names a sharded or broadcast table.
     fn names_divided(&self, from: usize) -> bool {
         (from..self.lexed.tokens.len()).any(|at| {
-            matches!(self.lexed.kind(at), Some(Kind::Word | Kind::Name))
-                && matches!(
-                    self.table_place(TableName {
-                        database: None,
-                        name: at
-                    }),
-                    TableLocation::Sharded(_) | TableLocation::Broadcast
-                )
+            matches!(
+                self.location_of_token(at),
+                TableLocation::Sharded(_) | TableLocation::Broadcast
+            )
         })
     }
 
     /// Returns a table's physical name in a shard, or `None` if the name is unchanged.
     fn table_in(&self, shard: &Shard, name: TableName) -> Result<Option<Arc<str>>, Rejection> {
-        let place = self.table_place(name);
+        let place = self.location(name);
         let away = || {
             refuse(
                 format!(
@@ -217,7 +312,7 @@ impl Request<'_> {
     }
 
     /// Returns the edit that replaces a table's name and removes its database qualifier.
-    fn name_edit(&self, name: TableName, table: Option<Arc<str>>) -> Option<Edit> {
+    pub(super) fn name_edit(&self, name: TableName, table: Option<Arc<str>>) -> Option<Edit> {
         let own = self.lexed.bytes(name.name, name.name + 1);
         if self.names().is_foreign(name) {
             return None;
@@ -235,84 +330,5 @@ impl Request<'_> {
             (None, _) => text,
         };
         Some(Edit::replace(start..own.end, text))
-    }
-
-    pub(super) fn inspect(&self, inspection: &Inspection) -> Result<Plan, Rejection> {
-        let mut edits: Vec<Edit> = Vec::new();
-        if let Some(span) = inspection.database {
-            let name = self.lexed.name(span.to - 1);
-            if name.eq_ignore_ascii_case(self.database) {
-                edits.push(Edit::replace(self.lexed.bytes(span.from, span.to), ""));
-            }
-        }
-        if inspection.kind == Inspected::Tables {
-            return self.show_tables(inspection, edits);
-        }
-        let Some(table) = inspection.table else {
-            let written =
-                Rewriter::new(self.lexed, edits, Vec::new()).write(0..self.lexed.end, &|_| None);
-            let part = self.part(self.rules.default_source, written);
-            return Ok(self.run(vec![part], Merge::Pass, Access::Read));
-        };
-        let place = self.table_place(table);
-        let source = self.sources(place)[0];
-        let physical = match place {
-            TableLocation::Sharded(table) => Some(self.rules.tables[table].nodes[0].table.clone()),
-            _ => None,
-        };
-        edits.extend(self.name_edit(table, physical.clone()));
-        let written =
-            Rewriter::new(self.lexed, edits, Vec::new()).write(0..self.lexed.end, &|_| None);
-        let merge = match (inspection.kind, physical) {
-            (Inspected::Create, Some(physical)) => Merge::Rows(Arc::new(RowMerge {
-                tables: vec![(physical.to_string(), self.lexed.name(table.name))],
-                renames_values: true,
-                ..RowMerge::default()
-            })),
-            _ => Merge::Pass,
-        };
-        Ok(self.run(vec![self.part(source, written)], merge, Access::Read))
-    }
-
-    /// Plans SHOW TABLES for all data sources, showing the shards of a table under its logical
-    /// name.
-    fn show_tables(
-        &self,
-        inspection: &Inspection,
-        mut edits: Vec<Edit>,
-    ) -> Result<Plan, Rejection> {
-        let mut merge = RowMerge {
-            renames_values: true,
-            ..RowMerge::default()
-        };
-        let mut title = format!("Tables_in_{}", self.database);
-        if let Some(filter) = inspection.filter {
-            let is_like = self.lexed.is(filter.from, "LIKE") && filter.to == filter.from + 2;
-            if !is_like {
-                return refuse(
-                    "SHOW TABLES with WHERE is not supported across data sources",
-                    "Use LIKE instead",
-                );
-            }
-            // The pattern applies to logical names, which the servers do not have, so the merger
-            // evaluates it.
-            let pattern = self.lexed.string(filter.from + 1, self.context);
-            title = format!("{title} ({})", String::from_utf8_lossy(&pattern));
-            merge.like = Some(pattern);
-            edits.push(Edit::replace(self.lexed.bytes(filter.from, filter.to), ""));
-        }
-        merge.names.push((At::Start(0), title.into_bytes()));
-        for table in &self.rules.tables {
-            for node in &table.nodes {
-                merge
-                    .tables
-                    .push((node.table.to_string(), table.name.clone()));
-            }
-        }
-        let written =
-            Rewriter::new(self.lexed, edits, Vec::new()).write(0..self.lexed.end, &|_| None);
-        let parts = (0..self.rules.sources.len()).map(|source| self.part(source, written.clone()));
-        let parts: Vec<Part> = parts.collect();
-        Ok(self.run(parts, Merge::Rows(Arc::new(merge)), Access::Read))
     }
 }

@@ -3,16 +3,17 @@
 
 use std::collections::BTreeMap;
 
+use super::insert_keys::KeyValue;
 use super::place::Placement;
 use super::{Request, select};
 use crate::constant::Literal;
 use crate::names::{MemberKind, Names, Role, TableLocation};
-use crate::rewrite::{Bit, Edit, Rewriter, Written, table_edits};
+use crate::rewrite::{Bit, Edit, Rewriter, Written, identifier, string_literal, table_edits};
 use crate::route::Route;
 use crate::rules::ShardedTable;
 use crate::schema;
-use crate::syntax::{Column, Expression, ExpressionKind, Insert, Query, Rows};
-use crate::{Access, Merge, Part, Plan, Rejection, Value};
+use crate::syntax::{Body, Column, Expression, ExpressionKind, Insert, ItemValue, Query, Rows};
+use crate::{Access, LastId, Merge, Part, Plan, Rejection, Value};
 
 fn refuse<T>(reason: impl Into<String>, remedy: impl Into<String>) -> Result<T, Rejection> {
     Err(Rejection::unsupported(reason, remedy))
@@ -34,7 +35,8 @@ impl<'s> Request<'s> {
         let MemberKind::Table { place, columns, .. } = names.members[0].kind else {
             return refuse("the target of the INSERT is not a table", "");
         };
-        for (_, value) in &insert.update {
+        names.assignments(&insert.update, block);
+        for value in insert.returning.iter().flatten() {
             names.expression(value, block);
         }
         let table = match place {
@@ -50,24 +52,30 @@ impl<'s> Request<'s> {
             columns,
         };
         target.check_update(insert)?;
-        let given = target.columns(insert)?;
-        match &insert.rows {
-            Rows::Query(query) => {
-                names.fill_from(query, &given, &table.key_columns());
-                target.insert_query(&names, query, &given)
-            }
-            Rows::Values(rows) => {
-                let rows: Vec<Vec<&Expression>> =
-                    rows.iter().map(|row| row.1.iter().collect()).collect();
-                self.read_rows(&mut names, insert, block);
-                target.insert_rows(&names, insert, &given, &rows)
-            }
-            Rows::Set(assignments) => {
-                let row = assignments.iter().map(|(_, value)| value).collect();
-                self.read_rows(&mut names, insert, block);
-                target.insert_rows(&names, insert, &given, &[row])
-            }
-        }
+        let Some(given) = self.given_columns(insert, columns) else {
+            return refuse(
+                format!("the columns of {} are unknown", table.name),
+                "List them explicitly: INSERT INTO t (a, b) ..",
+            );
+        };
+        let plan = if let Rows::Query(query) = &insert.rows {
+            names.fill_from(query, &given, &table.key_columns());
+            target.insert_query(&names, query, &given, insert.returning.is_some())?
+        } else {
+            self.read_rows(&mut names, insert, block);
+            target.insert_rows(
+                &names,
+                insert,
+                &given,
+                &insert.value_rows().unwrap_or_default(),
+            )?
+        };
+        let is_like_single = table.nodes.len() == 1 && plan.generated_key.is_none();
+        Ok(if is_like_single {
+            plan.with_last_id(self.server_last_id(insert, columns))
+        } else {
+            plan
+        })
     }
 
     fn read_rows(&self, names: &mut Names<'s, '_>, insert: &'s Insert, block: usize) {
@@ -76,11 +84,7 @@ impl<'s> Request<'s> {
                 let values = rows.iter().flat_map(|(_, values)| values);
                 values.for_each(|value| names.expression(value, block));
             }
-            Rows::Set(assignments) => {
-                assignments
-                    .iter()
-                    .for_each(|(_, value)| names.expression(value, block));
-            }
+            Rows::Set(assignments) => names.assignments(assignments, block),
             Rows::Query(query) => {
                 names.query(query, None, Role::Top);
             }
@@ -100,31 +104,59 @@ impl<'s> Request<'s> {
             if let (Some(root), Rows::Query(query)) = (placement.root, &insert.rows) {
                 select::check_rows(names, query, root)?;
             }
-            return self.change(names, placement, Access::Write);
+            let plan = self.change(names, placement, insert.returning.is_some())?;
+            return Ok(plan.with_last_id(self.server_last_id(insert, columns)));
         }
-        let has_column = |name: &str| match (&insert.columns, &insert.rows) {
-            (Some(columns), _) => columns
-                .iter()
-                .any(|&at| self.lexed.name(at).eq_ignore_ascii_case(name)),
-            (None, Rows::Set(set)) => set
-                .iter()
-                .any(|(column, _)| self.lexed.name(column.name).eq_ignore_ascii_case(name)),
-            (None, _) => true,
+        let Some(table) = columns.filter(|_| self.rules.sources.len() > 1) else {
+            return Ok(self
+                .change_everywhere(names, false)?
+                .with_last_id(self.server_last_id(insert, columns)));
         };
-        let columns = columns.map(|table| &table.columns[..]).unwrap_or_default();
-        let counted = columns.iter().find(|column| column.is_auto_increment);
-        if let Some(column) = counted.filter(|column| !has_column(&column.name))
-            && self.rules.sources.len() > 1
+        let (given, rows) = (
+            self.given_columns(insert, columns).unwrap_or_default(),
+            insert.value_rows(),
+        );
+        for column in table
+            .columns
+            .iter()
+            .filter(|column| column.has_random_default)
+        {
+            let at = given
+                .iter()
+                .position(|name| *name == column.name.to_lowercase());
+            let lacks_it = |row: &Vec<&Expression>| {
+                at.and_then(|at| row.get(at))
+                    .is_none_or(|value| self.is_default(value))
+            };
+            if at.is_none() || rows.iter().flatten().any(lacks_it) {
+                return refuse(
+                    format!(
+                        "each data source would compute its own default value for {}",
+                        column.name
+                    ),
+                    "Provide a value for the column",
+                );
+            }
+        }
+        // The other copies can repeat the first one's keys if those are consecutive.
+        let values = self.auto_values(insert, table);
+        let generates_keys = values.contains(&KeyValue::Generated);
+        let are_consecutive = rows.is_some()
+            && !self.may_skip_rows(insert)
+            && values.iter().all(|value| *value == KeyValue::Generated);
+        if let Some(column) = table
+            .auto_increment()
+            .filter(|_| generates_keys && !are_consecutive)
         {
             return refuse(
                 format!(
                     "each data source would generate its own AUTO_INCREMENT value for {}",
                     column.name
                 ),
-                "Provide a value for the column",
+                "Provide a value for the column in all rows, or in none of a plain INSERT",
             );
         }
-        self.change_everywhere(names)
+        self.change_everywhere(names, generates_keys)
     }
 }
 
@@ -144,38 +176,15 @@ impl<'s> Names<'s, '_> {
 }
 
 impl Target<'_, '_> {
-    /// Returns the lower-case names of the columns that the INSERT provides.
-    fn columns(&self, insert: &Insert) -> Result<Vec<String>, Rejection> {
-        let lexed = self.request.lexed;
-        if let Some(columns) = &insert.columns {
-            return Ok(columns
-                .iter()
-                .map(|&at| lexed.name(at).to_lowercase())
-                .collect());
-        }
-        if let Rows::Set(set) = &insert.rows {
-            return Ok(set
-                .iter()
-                .map(|(column, _)| lexed.name(column.name).to_lowercase())
-                .collect());
-        }
-        let Some(table) = self.columns else {
-            return refuse(
-                format!("the columns of {} are unknown", self.table.name),
-                "List them explicitly: INSERT INTO t (a, b) ..",
-            );
-        };
-        let visible = table.columns.iter().filter(|column| !column.is_invisible);
-        Ok(visible.map(|column| column.name.to_lowercase()).collect())
-    }
-
     /// Rejects an ON DUPLICATE KEY UPDATE that could move a row to another shard.
     fn check_update(&self, insert: &Insert) -> Result<(), Rejection> {
         let lexed = self.request.lexed;
         let keys = self.table.key_columns();
         let is_same = |column: &Column, value: &Expression| {
             let value = match &value.kind {
-                ExpressionKind::Call(call) if lexed.is(call.name, "VALUES") => {
+                ExpressionKind::Call(call)
+                    if lexed.is_any(call.name, &["VALUES", "VALUE", "LAST_INSERT_ID"]) =>
+                {
                     call.arguments.first()
                 }
                 _ => Some(value),
@@ -203,6 +212,7 @@ impl Target<'_, '_> {
         names: &Names<'_, '_>,
         query: &Query,
         given: &[String],
+        is_returning: bool,
     ) -> Result<Plan, Rejection> {
         let request = self.request;
         let generated = self.table.key.as_ref().map(|key| key.column.to_lowercase());
@@ -214,8 +224,17 @@ impl Target<'_, '_> {
         let mut wanted = generated
             .into_iter()
             .chain(counted.map(|column| column.name.to_lowercase()));
-        if let Some(missing) = wanted.find(|column| !given.contains(column))
-            && self.table.nodes.len() > 1
+        let items = match &query.first {
+            Body::Select(select) => &select.items[..],
+            Body::Query(_) => &[],
+        };
+        let is_requested = |at: usize| matches!(items.get(at).map(|item| &item.value), Some(ItemValue::Expression(value)) if request.key_value(Some(value), true) == KeyValue::Generated);
+        if let Some(missing) = wanted.find(|column| {
+            given
+                .iter()
+                .position(|name| name == column)
+                .is_none_or(is_requested)
+        }) && self.table.nodes.len() > 1
         {
             return refuse(
                 format!("INSERT .. SELECT has no value for {missing}"),
@@ -226,15 +245,15 @@ impl Target<'_, '_> {
         if let Some(root) = placement.root {
             select::check_rows(names, query, root)?;
         }
-        request.change(names, placement, Access::Write)
+        request.change(names, placement, is_returning)
     }
 
-    fn insert_rows(
+    fn insert_rows<'e>(
         &self,
         names: &Names<'_, '_>,
         insert: &Insert,
         given: &[String],
-        rows: &[Vec<&Expression>],
+        rows: &[Vec<&'e Expression>],
     ) -> Result<Plan, Rejection> {
         let (request, table) = (self.request, self.table);
         let lexed = request.lexed;
@@ -250,16 +269,38 @@ impl Target<'_, '_> {
                 .iter()
                 .position(|column| column.eq_ignore_ascii_case(&key.column))
         });
-        self.check_counted(given)?;
+        self.check_counted(given, rows)?;
         if given.is_empty() && (table.nodes.len() > 1 || key.is_some()) {
             return refuse(
                 "cannot route a row that has no values",
                 "Provide a value for the shard key",
             );
         }
-        let mut generated_key = None;
-        let mut edits = request.call_edits(names)?;
-        let mut shards: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+        let is_auto_increment = key
+            .and_then(|key| self.column(&key.column))
+            .is_some_and(|column| column.is_auto_increment);
+        let old_key = |row: &[&'e Expression]| key_at.and_then(|at| row.get(at)).copied();
+        let needs_key = |row: &[&'e Expression]| {
+            request.key_value(old_key(row), is_auto_increment) == KeyValue::Generated
+        };
+        let new_keys = match key {
+            Some(key) => request.keys.make_all(
+                key.generator,
+                request.context.now_ms,
+                rows.iter().filter(|row| needs_key(row)).count(),
+            )?,
+            None => Vec::new(),
+        };
+        let generated_key = match new_keys.first() {
+            Some(Value::Integer(key)) => u64::try_from(*key).ok(),
+            _ => None,
+        };
+        let mut new_keys = new_keys.into_iter();
+        // The generated keys of each data node.
+        let mut stored: BTreeMap<usize, Vec<String>> = BTreeMap::new();
+        let mut edits = request.session_edits()?;
+        // Pairs of a data node and the indexes of its rows.
+        let mut shards: Vec<(usize, Vec<usize>)> = Vec::new();
         for (number, row) in rows.iter().enumerate() {
             if row.len() != given.len() && !matches!(insert.rows, Rows::Set(_)) {
                 let text = format!(
@@ -268,17 +309,11 @@ impl Target<'_, '_> {
                 );
                 return Err(Rejection::new(1136, b"21S01", text, ""));
             }
-            let is_asked = |value: &&Expression| {
-                request.constants().value(value) == Some(Literal::Null)
-                    || value.span.to == value.span.from + 1 && lexed.is(value.span.from, "DEFAULT")
-            };
-            let old = key_at.and_then(|at| row.get(at)).copied();
             let mut own = None;
-            if let Some(key) = key.filter(|_| old.is_none_or(|value| is_asked(&value))) {
-                let value = request.keys.make(key.generator, request.context.now_ms)?;
-                if let Value::Integer(value) = value {
-                    generated_key = generated_key.or(u64::try_from(value).ok());
-                }
+            if let Some(key) = key.filter(|_| needs_key(row))
+                && let Some(value) = new_keys.next()
+            {
+                let old = old_key(row);
                 edits.push(self.key_edit(insert, number, row, old, &key.column, &value));
                 own = Some(match value {
                     Value::Text(text) => Literal::Text(text),
@@ -293,7 +328,7 @@ impl Target<'_, '_> {
                     return Some(own.clone());
                 }
                 let at = given.iter().position(|name| name == column)?;
-                request.constants().value(row.get(at)?)
+                request.constants().known(row.get(at)?)
             };
             let column = |name: &str| self.column(name);
             let route = Route {
@@ -302,19 +337,28 @@ impl Target<'_, '_> {
                 constants: request.constants(),
                 column: &column,
             };
-            shards.entry(route.node(&value)?).or_default().push(number);
+            let node = route.node(&value)?;
+            if let Some(Literal::Integer(key)) = own {
+                stored.entry(node).or_default().push(key.to_string());
+            }
+            // RETURNING must keep the order of the rows, so only adjacent ones can share a statement.
+            let found = match shards.last() {
+                Some((last, _)) if insert.returning.is_some() && *last == node => {
+                    Ok(shards.len() - 1)
+                }
+                _ if insert.returning.is_some() => Err(shards.len()),
+                _ => shards.binary_search_by_key(&node, |(node, _)| *node),
+            };
+            match found {
+                Ok(at) => shards[at].1.push(number),
+                Err(at) => shards.insert(at, (node, vec![number])),
+            }
         }
         if let (Some(key), None, Some(columns)) = (key, key_at, &insert.columns) {
             let end = lexed
                 .bytes(0, columns.last().map_or(0, |last| last + 1))
                 .end;
             edits.push(Edit::replace(end..end, format!(", {}", key.column)));
-        }
-        if insert.returning && shards.len() > 1 {
-            return refuse(
-                "RETURNING across shards is not supported",
-                "Insert the rows one by one",
-            );
         }
         let rewriter = Rewriter::new(lexed, table_edits(names), edits);
         let parts = shards.into_iter().map(|(node, numbers)| {
@@ -337,10 +381,40 @@ impl Target<'_, '_> {
             request.part(node.source, written)
         });
         let parts: Vec<Part> = parts.collect();
-        Ok(Plan {
-            generated_key,
-            ..request.run(parts, Merge::Sum, Access::Write)
-        })
+        let merge = if insert.returning.is_some() {
+            Merge::Returning
+        } else {
+            Merge::Sum
+        };
+        let mut plan = request.run(parts, merge, Access::Write);
+        plan.generated_key = generated_key;
+        if request.may_skip_rows(insert) {
+            plan.key_probes = stored
+                .iter()
+                .filter_map(|(node, keys)| self.key_probe(*node, keys))
+                .collect();
+        } else if let Some(KeyValue::Explicit(Some(last))) = self
+            .columns
+            .and_then(|table| request.auto_values(insert, table).pop())
+        {
+            plan = plan.with_last_id(LastId::Explicit(last));
+        }
+        Ok(plan)
+    }
+
+    /// Returns the query for the smallest of these generated keys that a data node has stored.
+    fn key_probe(&self, node: usize, keys: &[String]) -> Option<Part> {
+        let (node, column) = (
+            &self.table.nodes[node],
+            identifier(&self.table.key.as_ref()?.column),
+        );
+        let mut written = Written::default();
+        written.push(format!(
+            "SELECT MIN({column}) FROM {} WHERE {column} IN ({})",
+            identifier(&node.table),
+            keys.join(", ")
+        ));
+        Some(self.request.part(node.source, written))
     }
 
     fn column(&self, name: &str) -> Option<&schema::Column> {
@@ -349,33 +423,33 @@ impl Target<'_, '_> {
     }
 
     /// Rejects an INSERT that would let each shard generate its own AUTO_INCREMENT values.
-    fn check_counted(&self, given: &[String]) -> Result<(), Rejection> {
-        let columns = self
-            .columns
-            .map(|table| &table.columns[..])
-            .unwrap_or_default();
-        let Some(column) = columns.iter().find(|column| column.is_auto_increment) else {
+    fn check_counted(&self, given: &[String], rows: &[Vec<&Expression>]) -> Result<(), Rejection> {
+        let Some(column) = self.columns.and_then(schema::Table::auto_increment) else {
             return Ok(());
         };
-        let is_made = self
-            .table
-            .key
-            .as_ref()
-            .is_some_and(|key| key.column.eq_ignore_ascii_case(&column.name));
-        let is_given = given
+        let key = self.table.key.as_ref();
+        let is_made = key.is_some_and(|key| key.column.eq_ignore_ascii_case(&column.name));
+        let at = given
             .iter()
-            .any(|name| name.eq_ignore_ascii_case(&column.name));
-        if is_made || is_given || self.table.nodes.len() == 1 {
-            Ok(())
-        } else {
-            refuse(
-                format!(
-                    "each shard of {} would generate its own AUTO_INCREMENT value for {}",
-                    self.table.name, column.name
-                ),
-                "Configure a keyGenerateStrategy for the column, or provide a value",
-            )
+            .position(|name| name.eq_ignore_ascii_case(&column.name));
+        let is_counted = |row: &Vec<&Expression>| {
+            let value = at.and_then(|at| row.get(at).copied());
+            match self.request.key_value(value, true) {
+                KeyValue::Generated => !is_made,
+                KeyValue::Unknown => value.is_some_and(|value| self.request.may_request_key(value)),
+                KeyValue::Explicit(_) => false,
+            }
+        };
+        if self.table.nodes.len() == 1 || !rows.iter().any(is_counted) {
+            return Ok(());
         }
+        refuse(
+            format!(
+                "each shard of {} would generate its own AUTO_INCREMENT value for {}",
+                self.table.name, column.name
+            ),
+            "Configure a keyGenerateStrategy for the column, or provide a positive integer",
+        )
     }
 
     /// Returns the edit that puts a generated key into a row, replacing NULL or DEFAULT or
@@ -400,7 +474,7 @@ impl Target<'_, '_> {
         let has_parameters = lexed.parameters.get(next).is_some_and(|&at| at < whole.end);
         let bit = match (has_parameters, value) {
             (true, _) => Bit::Value(value.clone()),
-            (false, Value::Text(text)) => Bit::Text(format!("'{}'", String::from_utf8_lossy(text))),
+            (false, Value::Text(text)) => Bit::Text(string_literal(text)),
             (false, Value::Integer(value)) => Bit::Text(value.to_string()),
             (false, _) => Bit::Text("NULL".to_owned()),
         };

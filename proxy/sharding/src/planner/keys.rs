@@ -68,10 +68,26 @@ impl Keys {
         state.worker = Some(worker);
     }
 
+    /// Generates the keys of one statement. Up to 4096 SNOWFLAKE keys are consecutive, because
+    /// drivers derive the keys of a multi-row INSERT from the first one.
+    pub(super) fn make_all(
+        &self,
+        generator: Generator,
+        now_ms: u64,
+        count: usize,
+    ) -> Result<Vec<Value>, Rejection> {
+        let mut state = self.state();
+        if now_ms <= state.last_ms && state.sequence + count as u64 > SEQUENCE_MAX {
+            state.sequence = SEQUENCE_MAX;
+        }
+        (0..count)
+            .map(|_| Self::next(&mut state, generator, now_ms))
+            .collect()
+    }
+
     /// Generates a key. SNOWFLAKE keys increase even if the clock goes back or more than 4096 are
     /// needed in one millisecond.
-    pub(super) fn make(&self, generator: Generator, now_ms: u64) -> Result<Value, Rejection> {
-        let mut state = self.state();
+    fn next(state: &mut State, generator: Generator, now_ms: u64) -> Result<Value, Rejection> {
         match generator {
             #[cfg(test)]
             Generator::Fixed(value) => Ok(Value::Integer(i128::from(value))),
@@ -134,6 +150,30 @@ fn mix(mut value: u128) -> u128 {
 mod tests {
     use super::*;
     use std::collections::HashSet;
+
+    impl Keys {
+        fn make(&self, generator: Generator, now_ms: u64) -> Result<Value, Rejection> {
+            Ok(self.make_all(generator, now_ms, 1)?.remove(0))
+        }
+    }
+
+    #[test]
+    fn the_keys_of_a_statement_are_consecutive() {
+        let keys = Keys::new(Some(5), 1);
+        for _ in 0..3 {
+            let all = keys
+                .make_all(
+                    Generator::Snowflake { vibration_max: 1 },
+                    EPOCH_MS + 9,
+                    3000,
+                )
+                .unwrap();
+            let [Value::Integer(first), .., Value::Integer(last)] = all[..] else {
+                panic!("{all:?}")
+            };
+            assert_eq!(last - first, 2999);
+        }
+    }
 
     #[test]
     fn keys_never_repeat_whatever_the_clock_does() {

@@ -9,11 +9,13 @@ use std::sync::Arc;
 use super::Request;
 use crate::Rejection;
 use crate::algorithm::Algorithm;
+use crate::catalog::{View, find_view};
 use crate::constant::Constants;
-use crate::names::{MemberKind, Names, Role, TableLocation};
+use crate::names::{Member, MemberKind, Names, Role, TableLocation};
 use crate::route::Route;
 use crate::rules::{ShardedTable, Strategy};
 use crate::schema::{Class, Column};
+use crate::syntax::TableName;
 
 /// The shards on which a statement runs.
 #[derive(Debug)]
@@ -70,6 +72,14 @@ impl<'a> Request<'a> {
             parameters: self.parameters,
             context: self.context,
         }
+    }
+
+    /// Returns the view of `information_schema` with this name, if the proxy must translate it.
+    pub(super) fn catalog_view(&self, name: TableName) -> Option<&'static View> {
+        let database = self.lexed.name(name.database?);
+        let view = find_view(&self.lexed.name(name.name))
+            .filter(|_| database.eq_ignore_ascii_case("information_schema"))?;
+        (!self.planner.is_transparent || view.name == "SCHEMATA").then_some(view)
     }
 
     fn source_name(&self, source: usize) -> &str {
@@ -151,6 +161,13 @@ impl<'a> Request<'a> {
 
     /// Determines the shards on which a statement runs.
     pub(super) fn place(&self, names: &Names<'a, '_>) -> Result<Placement, Rejection> {
+        let is_catalog = |member: &Member<'_>| matches!(member.kind, MemberKind::Table { name, .. } if self.catalog_view(name).is_some());
+        if names.members.iter().any(is_catalog) {
+            return Err(Rejection::unsupported(
+                "information_schema combines all data sources, so only a SELECT without locking can read it",
+                "Read it in a separate statement",
+            ));
+        }
         let home = self.home(names)?;
         let spreads = self.spreads(names)?;
         if spreads.is_empty() {
@@ -163,7 +180,11 @@ impl<'a> Request<'a> {
                     }
                 )
             });
-            let source = home.unwrap_or(if is_broadcast {
+            let program = self
+                .effects
+                .program_source
+                .and_then(|name| self.rules.source(name));
+            let source = home.or(program).unwrap_or(if is_broadcast {
                 0
             } else {
                 self.rules.default_source
@@ -316,8 +337,15 @@ impl<'a> Request<'a> {
     }
 
     /// Returns any shard that has all tables of the statement, for querying column metadata.
-    pub(super) fn any_shard(&self, names: &Names<'a, '_>) -> Option<Shard> {
+    pub(super) fn any_shard(&self, names: &Names<'a, '_>, source: Option<usize>) -> Option<Shard> {
         let home = self.home(names).ok()?;
+        if home
+            .zip(source)
+            .is_some_and(|(home, source)| home != source)
+        {
+            return None;
+        }
+        let home = home.or(source);
         let sources = home.map_or(0..self.rules.sources.len(), |home| home..home + 1);
         let node = |member: usize, table: usize, source: usize| {
             let nodes = &self.rules.tables[table].nodes;

@@ -1,6 +1,7 @@
 //! Planning of UNION. Each SELECT is routed to its own shards, and all rows are merged.
 
-use super::{Parts, Request};
+use super::Request;
+use super::query::Parts;
 use crate::Rejection;
 use crate::constant::Literal;
 use crate::merge::{ColumnPosition, RowMerge, SortKey};
@@ -28,9 +29,14 @@ impl<'a> Request<'a> {
         // Duplicates are removed up to the last UNION. Rows of a later UNION ALL are kept.
         let is_union = |(set, _): &(Set, Body)| *set == Set::Union;
         let distinct = query.others.iter().rposition(is_union).map(|at| at + 1);
-        if !query.with.is_empty() || query.locks || query.into.is_some() || self.explains {
+        if !query.with.is_empty()
+            || query.locks
+            || query.into.is_some()
+            || self.explains
+            || self.effects.counts_rows
+        {
             return refuse(
-                "UNION with WITH, INTO, locking or EXPLAIN is not supported across shards",
+                "UNION with WITH, INTO, SQL_CALC_FOUND_ROWS, locking or EXPLAIN is not supported across shards",
                 remedy,
             );
         }

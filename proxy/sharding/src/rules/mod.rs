@@ -118,6 +118,15 @@ impl Rules {
         read::read(rules, sources)
     }
 
+    /// Returns the names of the data sources and groups to which the rules refer.
+    pub fn sources(&self) -> &[Arc<str>] {
+        &self.sources
+    }
+
+    pub(crate) fn source(&self, name: &str) -> Option<usize> {
+        self.sources.iter().position(|source| **source == *name)
+    }
+
     pub(crate) fn table(&self, name: &str) -> Option<usize> {
         self.tables
             .iter()
@@ -188,6 +197,12 @@ impl ShardedTable {
 pub struct Options {
     /// Logical database name. A qualifier with this name is removed from table names.
     pub database: String,
+    /// Names of the physical databases of the data sources.
+    pub physical_databases: Vec<String>,
+    /// Whether the proxy serves further logical databases.
+    pub has_other_databases: bool,
+    /// Whether the servers are MariaDB.
+    pub is_mariadb: bool,
     /// Initial table metadata.
     pub schema: Schema,
     /// SNOWFLAKE worker ID from 0 to 1023, unique among running proxies. With `None`, SNOWFLAKE key

@@ -43,7 +43,7 @@ pub(super) fn read(rules: &[&Node], sources: &[&str]) -> (Rules, Vec<Diagnostic>
         match rule.get(TAG).and_then(text).unwrap_or_default() {
             "SHARDING" => reader.sharding(rule),
             "BROADCAST" => reader.broadcast(rule),
-            "SINGLE" => reader.single(rule),
+            "SINGLE" | "SINGLE_TABLE" => reader.single(rule),
             tag => reader.fail(rule.line, format!("rules: unsupported rule !{tag}")),
         }
     }
@@ -114,10 +114,15 @@ impl<'a> Reader<'a> {
             "keyGenerators",
             "auditors",
             "shardingCache",
+            "broadcastTables",
+            "scaling",
+            "scalingName",
         ];
         self.known(rule, "!SHARDING", &keys);
-        if let Some(cache) = rule.get("shardingCache") {
-            self.note(cache.line, "shardingCache is ignored");
+        for key in ["shardingCache", "scaling", "scalingName"] {
+            if let Some(node) = rule.get(key) {
+                self.note(node.line, format!("{key} is ignored"));
+            }
         }
         self.default_column = rule.get("defaultShardingColumn").and_then(text);
         for entry in entries(rule.get("shardingAlgorithms")) {
@@ -160,6 +165,8 @@ impl<'a> Reader<'a> {
         {
             self.bind(group);
         }
+        // Before 5.4, broadcast tables had no rule of their own.
+        self.broadcast_tables(rule.get("broadcastTables"));
     }
 
     /// Reads the `type` and `props` of an entry.
@@ -505,15 +512,20 @@ impl<'a> Reader<'a> {
 
     fn broadcast(&mut self, rule: &Node) {
         self.known(rule, "!BROADCAST", &["tables"]);
-        for table in rule.get("tables").map(Node::items).unwrap_or_default() {
-            let name = text(table).unwrap_or_default();
-            if self.rules.table(name).is_some() {
-                self.fail(
-                    table.line,
-                    format!("!BROADCAST: {name} is already a sharded table"),
-                );
+        self.broadcast_tables(rule.get("tables"));
+    }
+
+    fn broadcast_tables(&mut self, tables: Option<&Node>) {
+        for table in tables.map(Node::items).unwrap_or_default() {
+            for name in text(table).unwrap_or_default().split(',').map(str::trim) {
+                if self.rules.table(name).is_some() {
+                    self.fail(
+                        table.line,
+                        format!("!BROADCAST: {name} is already a sharded table"),
+                    );
+                }
+                self.rules.broadcast.insert(name.to_lowercase());
             }
-            self.rules.broadcast.insert(name.to_lowercase());
         }
     }
 

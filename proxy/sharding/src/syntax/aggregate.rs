@@ -1,6 +1,6 @@
 //! Detection of aggregate and window functions.
 
-use super::{Expression, ExpressionKind, Item, ItemValue, Select};
+use super::{Expression, ExpressionKind, ItemValue, Query, Select};
 use crate::lexer::Lexed;
 
 const AGGREGATES: [&str; 21] = [
@@ -45,13 +45,10 @@ pub(crate) fn has_distinct_aggregate(lexed: &Lexed<'_>, value: &Expression) -> b
         || (value.children()).any(|child| has_distinct_aggregate(lexed, child))
 }
 
-/// Returns whether a select item contains a window function.
-pub(crate) fn has_window(item: &Item) -> bool {
-    fn inner(value: &Expression) -> bool {
-        matches!(&value.kind, ExpressionKind::Call(call) if call.window)
-            || value.children().any(inner)
-    }
-    matches!(&item.value, ItemValue::Expression(value) if inner(value))
+/// Returns whether an expression contains a window function.
+pub(crate) fn has_window(value: &Expression) -> bool {
+    matches!(&value.kind, ExpressionKind::Call(call) if call.window)
+        || value.children().any(has_window)
 }
 
 impl Select {
@@ -69,7 +66,9 @@ impl Select {
             && (self.having.is_some() || self.values().any(|value| has_aggregate(lexed, value)))
     }
 
-    pub(crate) fn has_windows(&self) -> bool {
-        self.windows || self.items.iter().any(has_window)
+    /// Returns whether the SELECT, or the ORDER BY of its query, has a window function.
+    pub(crate) fn has_windows(&self, query: &Query) -> bool {
+        let order = query.order.iter().map(|order| &order.value);
+        self.windows || self.values().chain(order).any(has_window)
     }
 }

@@ -1,8 +1,7 @@
 //! Parsing of SHOW and of the table references in DDL.
 
-use super::{Definition, Inspected, Inspection, Parser, Span, Statement, TableName, Verb};
+use super::{Definition, Inspected, Inspection, NameUse, Parser, Span, Statement, TableName, Verb};
 use crate::Rejection;
-use crate::lexer::Kind;
 
 impl Parser<'_> {
     pub(super) fn definition(&mut self) -> Result<Definition, Rejection> {
@@ -29,7 +28,7 @@ impl Parser<'_> {
             verb,
             tables: Vec::new(),
             references: Vec::new(),
-            constraints: Vec::new(),
+            names: Vec::new(),
             is_view: false,
             is_temporary: self.takes("TEMPORARY"),
             other: None,
@@ -45,13 +44,11 @@ impl Parser<'_> {
             "LOCAL",
         ]) {}
         if self.takes("INDEX") {
-            // `CREATE INDEX i ON t` and `DROP INDEX i ON t`. Index names are scoped to their table
-            // and need no rewriting.
-            if self.takes("IF") {
-                self.takes("NOT");
-                self.needs("EXISTS")?;
+            self.condition_on_existence()?;
+            let name = self.name()?;
+            if verb == Verb::Drop {
+                definition.names.push((name, NameUse::Index));
             }
-            self.name()?;
             if self.takes("USING") {
                 self.name()?;
             }
@@ -68,10 +65,7 @@ impl Parser<'_> {
         {
             return Err(self.unexpected());
         }
-        if self.takes("IF") {
-            self.takes("NOT");
-            self.needs("EXISTS")?;
-        }
+        self.condition_on_existence()?;
         definition.tables.push(self.table_name()?);
         let is_list = matches!(verb, Verb::Drop | Verb::Maintain);
         while is_list && self.takes(",") {
@@ -81,49 +75,56 @@ impl Parser<'_> {
         Ok(definition)
     }
 
-    /// Scans the rest of a DDL statement for the names of constraints and other tables.
+    /// Skips `IF EXISTS` or `IF NOT EXISTS`.
+    fn condition_on_existence(&mut self) -> Result<(), Rejection> {
+        if self.takes("IF") {
+            self.takes("NOT");
+            self.needs("EXISTS")?;
+        }
+        Ok(())
+    }
+
+    /// Scans the rest of a DDL statement for the names of indexes, constraints and other tables.
     fn details(&mut self, definition: &mut Definition) -> Result<(), Rejection> {
-        let changes = matches!(definition.verb, Verb::Create | Verb::Alter);
+        let lexed = self.lexed;
+        if !matches!(definition.verb, Verb::Create | Verb::Alter) {
+            self.at = lexed.tokens.len();
+        }
         while self.kind().is_some() {
-            if !changes {
-                self.at += 1;
-                continue;
-            }
-            let is_name = |ahead: usize| {
-                matches!(
-                    self.lexed.kind(self.at + ahead),
-                    Some(Kind::Word | Kind::Name)
-                )
-            };
-            if self.is("DROP") && self.is_after(1, "FOREIGN") && self.is_after(2, "KEY") {
-                self.at += 3;
-                definition.constraints.push(self.name()?);
-            } else if self.is("CONSTRAINT") && is_name(1) {
-                let is_unnamed = ["CHECK", "FOREIGN", "PRIMARY", "UNIQUE"]
-                    .iter()
-                    .any(|word| self.is_after(1, word));
-                self.at += 1;
-                if self.takes("IF") {
-                    self.takes("NOT");
-                    self.needs("EXISTS")?;
+            let at = self.at;
+            let is_change = lexed.is_any(at, &["DROP", "ALTER", "RENAME"]);
+            self.at += 1;
+            if is_change && self.takes_any(&["INDEX", "KEY"]) {
+                self.condition_on_existence()?;
+                definition.names.push((self.name()?, NameUse::Index));
+            } else if is_change && self.takes_any(&["FOREIGN", "CONSTRAINT", "CHECK"]) {
+                self.takes("KEY");
+                self.condition_on_existence()?;
+                definition.names.push((self.name()?, NameUse::Constraint));
+            } else if lexed.is(at, "CONSTRAINT") {
+                self.condition_on_existence()?;
+                // The name of a UNIQUE constraint belongs to its table, like that of any index.
+                if lexed.is_any(self.at + 1, &["FOREIGN", "CHECK"]) {
+                    definition
+                        .names
+                        .push((self.name()?, NameUse::NewConstraint));
+                    self.at += 1;
                 }
-                if !is_unnamed {
-                    definition.constraints.push(self.name()?);
+            } else if lexed.is(at, "FOREIGN") && self.takes("KEY") {
+                self.condition_on_existence()?;
+                if lexed.is_identifier(self.at) {
+                    definition
+                        .names
+                        .push((self.name()?, NameUse::NewConstraint));
                 }
-            } else if self.takes("REFERENCES") {
+            } else if lexed.is(at, "REFERENCES") {
                 definition.references.push(self.table_name()?);
-            } else if self.is("SELECT")
-                || self.is("LIKE")
-                || self.is("RENAME")
-                    && !self.is_after(1, "COLUMN")
-                    && !self.is_after(1, "INDEX")
-                    && !self.is_after(1, "KEY")
-                || self.is("EXCHANGE")
+            } else if lexed.is_any(at, &["SELECT", "EXCHANGE"])
+            || lexed.is(at, "RENAME") && !self.is("COLUMN")
+            // Elsewhere, LIKE is the operator in a CHECK constraint.
+            || lexed.is(at, "LIKE") && at <= definition.tables[0].name + 2
             {
-                definition.other = definition.other.or(Some(self.at));
-                self.at += 1;
-            } else {
-                self.at += 1;
+                definition.other = definition.other.or(Some(at));
             }
         }
         Ok(())
@@ -131,38 +132,44 @@ impl Parser<'_> {
 
     pub(super) fn show(&mut self) -> Result<Inspection, Rejection> {
         self.at += 1;
+        while self.takes_any(&["FULL", "EXTENDED"]) {}
+        let kinds: [(&[&str], &str, Inspected); 10] = [
+            (&["TABLES"], "", Inspected::Tables),
+            (&["COLUMNS", "FIELDS"], "", Inspected::Columns),
+            (&["INDEX", "INDEXES", "KEYS"], "", Inspected::Indexes),
+            (&["TRIGGERS"], "", Inspected::Triggers),
+            (&["EVENTS"], "", Inspected::Events),
+            (&["DATABASES", "SCHEMAS"], "", Inspected::Databases),
+            (&["TABLE"], "STATUS", Inspected::TableStatus),
+            (&["PROCEDURE"], "STATUS", Inspected::Procedures),
+            (&["FUNCTION"], "STATUS", Inspected::Functions),
+            (&["CREATE"], "", Inspected::Create),
+        ];
+        let found = kinds.iter().find(|(first, second, _)| {
+            self.lexed.is_any(self.at, first) && (second.is_empty() || self.is_after(1, second))
+        });
         let mut inspection = Inspection {
             kind: Inspected::Server,
             table: None,
             database: None,
             filter: None,
         };
-        let from = self.at;
-        self.takes_any(&["FULL", "EXTENDED"]);
-        if self.takes("TABLES") {
-            inspection.kind = Inspected::Tables;
-            self.database(&mut inspection)?;
-            inspection.filter = self.lexed.kind(self.at).map(|_| self.span_to_end());
-        } else if self.takes_any(&["COLUMNS", "FIELDS", "INDEX", "INDEXES", "KEYS"]) {
-            inspection.kind = Inspected::Columns;
-            if !self.takes("FROM") {
-                self.needs("IN")?;
-            }
-            inspection.table = Some(self.table_name()?);
-            self.database(&mut inspection)?;
-        } else if self.takes("CREATE") {
-            if !self.takes("TABLE") && !self.takes("VIEW") {
+        if let Some((_, second, kind)) = found {
+            self.at += 1 + usize::from(!second.is_empty());
+            inspection.kind = *kind;
+            let before_table: &[&str] = match kind {
+                Inspected::Columns | Inspected::Indexes => &["FROM", "IN"],
+                Inspected::Create => &["TABLE", "VIEW"],
+                _ => &[],
+            };
+            if self.takes_any(before_table) {
+                inspection.table = Some(self.table_name()?);
+            } else if !before_table.is_empty() {
                 return Err(self.unexpected());
             }
-            inspection.kind = Inspected::Create;
-            inspection.table = Some(self.table_name()?);
-        } else if self.is("TABLE") {
-            // SHOW TABLE STATUS is not supported, because it returns one row per physical table.
-            return Err(self.unexpected());
-        } else {
-            self.at = from;
+            self.database(&mut inspection)?;
+            inspection.filter = self.kind().map(|_| self.span_to_end());
         }
-        // Skip any LIKE or WHERE clause.
         self.at = self.lexed.tokens.len();
         Ok(inspection)
     }

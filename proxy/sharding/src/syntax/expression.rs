@@ -148,7 +148,7 @@ impl Parser<'_> {
         let is_negated = self.takes("NOT");
         let kind = if self.takes("IN") {
             self.needs("(")?;
-            let kind = if self.is("SELECT") || self.is("WITH") {
+            let kind = if self.is_query() {
                 InQuery(Box::new(value), Box::new(self.query()?))
             } else {
                 let mut items = vec![value, self.expression()?];
@@ -246,7 +246,7 @@ impl Parser<'_> {
     fn sign(&mut self) -> Result<Expression, Rejection> {
         let from = self.at;
         if self.takes("(") {
-            let mut inner = if self.is("SELECT") || self.is("WITH") {
+            let mut inner = if self.is_query() {
                 let query = self.deeper(Self::query)?;
                 Expression {
                     span: query.span,
@@ -335,7 +335,9 @@ impl Parser<'_> {
                 Other(Vec::new())
             }
             // A string with a character set introducer, such as `_utf8mb4'..'` or `N'..'`.
-            word if next == Some(Kind::Text) && (word[0] == b'_' || word == b"N") => {
+            word if matches!(next, Some(Kind::Text | Kind::Bits))
+                && (word[0] == b'_' || word == b"N") =>
+            {
                 self.at += 2;
                 Constant(from + 1)
             }
@@ -351,6 +353,7 @@ impl Parser<'_> {
                     arguments: Vec::new(),
                     is_plain: true,
                     window: false,
+                    partition: 0..0,
                 })
             }
             word if is_reserved(word) && !(is_call && is_function(word)) => {
@@ -419,6 +422,28 @@ impl Parser<'_> {
         })
     }
 
+    /// Parses a window specification after its opening parenthesis. The frame is skipped.
+    fn window(&mut self, call: &mut Call) -> Result<(), Rejection> {
+        let is_clause = self
+            .lexed
+            .is_any(self.at, &["PARTITION", "ORDER", "ROWS", "RANGE", ")"]);
+        if !is_clause {
+            self.name()?;
+        }
+        for clause in ["PARTITION", "ORDER"] {
+            let first = call.arguments.len();
+            if self.takes(clause) {
+                self.needs("BY")?;
+                call.arguments
+                    .extend(self.order()?.into_iter().map(|order| order.value));
+            }
+            if clause == "PARTITION" {
+                call.partition = first..call.arguments.len();
+            }
+        }
+        self.skip_parentheses()
+    }
+
     fn call(&mut self, from: usize) -> Result<Expression, Rejection> {
         let name = self.at - 1;
         let is_cast = self.lexed.is(name, "CAST") || self.lexed.is(name, "CONVERT");
@@ -430,6 +455,7 @@ impl Parser<'_> {
             arguments: Vec::new(),
             is_plain: true,
             window: false,
+            partition: 0..0,
         };
         self.takes("ALL");
         if self.is("*") && self.is_after(1, ")") {
@@ -474,21 +500,7 @@ impl Parser<'_> {
         if self.takes("OVER") {
             call.window = true;
             if self.takes("(") {
-                // In a window specification, only the column references matter, for their table
-                // names.
-                while !self.takes(")") {
-                    let is_column = matches!(self.kind(), Some(Kind::Word | Kind::Name))
-                        && !is_reserved(self.lexed.text(self.at));
-                    if is_column && (self.is_after(1, ".") || self.kind() == Some(Kind::Name)) {
-                        call.arguments.push(self.column_or_call()?)
-                    } else if self.takes("(") {
-                        self.skip_parentheses()?
-                    } else if self.kind().is_none() {
-                        return Err(self.unexpected());
-                    } else {
-                        self.at += 1
-                    }
-                }
+                self.window(&mut call)?;
             } else {
                 self.name()?;
             }

@@ -12,7 +12,7 @@ mod write;
 use crate::Rejection;
 use crate::lexer::{Kind, Lexed};
 
-pub(crate) use aggregate::{has_aggregate, has_distinct_aggregate};
+pub(crate) use aggregate::{has_aggregate, has_distinct_aggregate, has_window};
 pub(crate) use session::command;
 pub(crate) use tree::*;
 

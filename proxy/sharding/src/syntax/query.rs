@@ -26,6 +26,24 @@ impl Parser<'_> {
         self.deeper(Self::whole_query)
     }
 
+    /// Returns whether a query starts at the current token, which follows an opening parenthesis.
+    /// In `((SELECT ..) d JOIN t)` or `((SELECT ..) + 1)`, the inner query is only an operand.
+    pub(super) fn is_query(&self) -> bool {
+        let first = (self.at..).find(|&at| !self.lexed.is(at, "("));
+        let first = first.unwrap_or(self.at);
+        if !self.lexed.is_any(first, &["SELECT", "WITH"]) {
+            return false;
+        }
+        let mut depth = 0_usize;
+        let end = (self.at..self.lexed.tokens.len()).find(|&at| {
+            depth += usize::from(self.lexed.is(at, "("));
+            depth = depth.saturating_sub(usize::from(self.lexed.is(at, ")")));
+            depth == 0
+        });
+        let continuations = [")", "UNION", "INTERSECT", "EXCEPT", "ORDER", "LIMIT"];
+        first == self.at || end.is_some_and(|end| self.lexed.is_any(end + 1, &continuations))
+    }
+
     fn whole_query(&mut self) -> Result<Query, Rejection> {
         let from = self.at;
         let mut with = Vec::new();
@@ -67,10 +85,15 @@ impl Parser<'_> {
         } else {
             Vec::new()
         };
+        let limit_at = self.at;
         let limit = self.limit()?;
         let mut into = self.into()?;
-        let locks = self.locks()?;
+        let mut locked = Vec::new();
+        let locks = self.locks(&mut locked)?;
         into = into.or(self.into()?);
+        if let Body::Select(select) = &first {
+            into = into.or(select.into);
+        }
         Ok(Query {
             span: self.span(from),
             with,
@@ -79,6 +102,8 @@ impl Parser<'_> {
             order,
             limit,
             locks,
+            limit_at,
+            locked,
             into,
         })
     }
@@ -130,7 +155,7 @@ impl Parser<'_> {
                 break;
             }
         }
-        // MySQL also allows INTO before FROM. That form is not parsed here.
+        select.into = self.into()?;
         if self.takes("FROM") {
             select.from = Some(self.sources()?);
         }
@@ -265,8 +290,16 @@ impl Parser<'_> {
     }
 
     fn source(&mut self) -> Result<Source, Rejection> {
+        if self.is("JSON_TABLE") && self.is_after(1, "(") {
+            self.at += 2;
+            let document = Box::new(self.expression()?);
+            self.skip_parentheses()?;
+            let alias = self.alias(false)?;
+            return Ok(Source::JsonTable { document, alias });
+        }
+        let is_lateral = self.is_after(1, "(") && self.takes("LATERAL");
         if self.takes("(") {
-            if self.is("SELECT") || self.is("WITH") || self.is("(") && self.is_after(1, "SELECT") {
+            if self.is_query() {
                 let query = Box::new(self.query()?);
                 self.needs(")")?;
                 let alias = self.alias(false)?;
@@ -279,6 +312,7 @@ impl Parser<'_> {
                     query,
                     alias,
                     columns,
+                    is_lateral,
                 });
             }
             let source = self.deeper(Self::sources)?;
@@ -289,8 +323,7 @@ impl Parser<'_> {
             return Ok(Source::Nothing);
         }
         let name = self.table_name()?;
-        // Reject table functions such as JSON_TABLE(..), and PARTITION (p0), which refers to one
-        // physical table.
+        // Reject other table functions, and PARTITION (p0), which refers to one physical table.
         if self.is("(") || self.is("PARTITION") {
             return Err(self.unexpected());
         }
@@ -373,14 +406,19 @@ impl Parser<'_> {
         Ok(Some(from))
     }
 
-    fn locks(&mut self) -> Result<bool, Rejection> {
+    fn locks(&mut self, locked: &mut Vec<TableName>) -> Result<bool, Rejection> {
         let mut locks = false;
         loop {
             if self.takes("FOR") {
                 if !self.takes("UPDATE") && !self.takes("SHARE") {
                     return Err(self.unexpected());
                 }
-                // `OF t` is not supported, because it would need the physical table name.
+                if self.takes("OF") {
+                    locked.push(self.table_name()?);
+                    while self.takes(",") {
+                        locked.push(self.table_name()?);
+                    }
+                }
                 if self.takes("SKIP") {
                     self.needs("LOCKED")?;
                 } else if self.takes("WAIT") {
@@ -414,6 +452,8 @@ fn alone(from: usize, body: Body) -> Body {
         order: Vec::new(),
         limit: None,
         locks: false,
+        limit_at: to,
+        locked: Vec::new(),
         into: None,
     }))
 }

@@ -26,7 +26,7 @@ impl Parser<'_> {
         let word = self.lexed.text(0).to_ascii_uppercase();
         self.at = 1;
         let command = match &*word {
-            b"BEGIN" => {
+            b"BEGIN" if !self.is("NOT") => {
                 self.takes("WORK");
                 Command::Begin {
                     read_only: false,
@@ -89,9 +89,11 @@ impl Parser<'_> {
             b"SHOW" => {
                 self.takes("FULL");
                 let command = match self.lexed.text(self.at).to_ascii_uppercase().as_slice() {
-                    b"DATABASES" | b"SCHEMAS" => Command::ShowDatabases,
+                    b"DATABASES" | b"SCHEMAS" if self.at + 1 == self.lexed.tokens.len() => {
+                        Command::ShowDatabases
+                    }
                     b"PROCESSLIST" => Command::ShowProcesses,
-                    b"WARNINGS" | b"ERRORS" => Command::ShowDiagnostics,
+                    b"WARNINGS" | b"ERRORS" | b"COUNT" => Command::ShowDiagnostics,
                     _ => return Ok(None),
                 };
                 // Skip LIKE and LIMIT clauses, which are left to the session.
@@ -161,6 +163,7 @@ impl Parser<'_> {
             return Ok(Assignment {
                 target,
                 value: self.lexed.sql[value].to_vec(),
+                has_query: false,
                 sql: self.lexed.sql[self.lexed.bytes(from, self.at)].to_vec(),
             });
         }
@@ -181,8 +184,18 @@ impl Parser<'_> {
                 let scopes = [&b"global."[..], b"session.", b"local."];
                 let scope = scopes.iter().position(|scope| name.starts_with(scope));
                 let name = name[scope.map_or(0, |at| scopes[at].len())..].to_vec();
+                // Without a scope, these two variables apply only to the next transaction.
+                let is_isolation = name == b"transaction_isolation" || name == b"tx_isolation";
                 match scope {
                     Some(0) => Target::Global(name),
+                    None if is_isolation && self.lexed.kind(self.at + 2) == Some(Kind::Text) => {
+                        self.at += 2;
+                        let mut next =
+                            self.assignment(Target::Transaction { session: false }, from, context)?;
+                        let level = String::from_utf8_lossy(&next.value).replace('-', " ");
+                        next.value = format!("ISOLATION LEVEL {level}").into_bytes();
+                        return Ok(next);
+                    }
                     _ => Target::Session(name),
                 }
             }
@@ -224,6 +237,7 @@ impl Parser<'_> {
         Ok(Assignment {
             target,
             value,
+            has_query: (start..self.at).any(|at| self.lexed.is(at, "SELECT")),
             sql: self.lexed.sql[self.lexed.bytes(from, self.at)].to_vec(),
         })
     }
@@ -243,6 +257,7 @@ mod tests {
         let set = |target, value: &str, sql: &str| Assignment {
             target,
             value: value.as_bytes().to_vec(),
+            has_query: false,
             sql: sql.as_bytes().to_vec(),
         };
         assert_eq!(

@@ -34,6 +34,10 @@ pub(crate) struct Query {
     pub limit: Option<Limit>,
     /// Whether the query has a locking clause such as FOR UPDATE or LOCK IN SHARE MODE.
     pub locks: bool,
+    /// Index of the token before which a LIMIT clause belongs.
+    pub limit_at: At,
+    /// Table names of a `FOR UPDATE OF` clause.
+    pub locked: Vec<TableName>,
     /// First token after INTO, if the query has that clause.
     pub into: Option<At>,
 }
@@ -66,6 +70,8 @@ pub(crate) struct Select {
     /// Whether SQL_CALC_FOUND_ROWS is specified.
     pub counts: bool,
     pub items: Vec<Item>,
+    /// First token after an INTO that precedes FROM.
+    pub into: Option<At>,
     pub from: Option<Source>,
     pub condition: Option<Expression>,
     pub group: Vec<Order>,
@@ -109,6 +115,13 @@ pub(crate) enum Source {
         query: Box<Query>,
         alias: Option<At>,
         columns: Vec<At>,
+        /// Whether the query is LATERAL, so that it can refer to the preceding tables.
+        is_lateral: bool,
+    },
+    /// A call of JSON_TABLE, with the expression that yields its document.
+    JsonTable {
+        document: Box<Expression>,
+        alias: Option<At>,
     },
     Join(Box<Join>),
     /// The dummy table DUAL.
@@ -204,8 +217,10 @@ pub(crate) struct Call {
     /// Whether the arguments are only comma-separated expressions, without keywords such as ORDER
     /// BY.
     pub is_plain: bool,
-    /// Whether the call has an OVER clause.
+    /// Whether the call has an OVER clause. The expressions of that clause are further arguments.
     pub window: bool,
+    /// Indexes of the arguments that form the window's PARTITION BY.
+    pub partition: std::ops::Range<usize>,
 }
 
 #[derive(Clone, Debug)]
@@ -216,8 +231,8 @@ pub(crate) struct Insert {
     pub rows: Rows,
     /// Assignments of ON DUPLICATE KEY UPDATE.
     pub update: Vec<(Column, Expression)>,
-    /// Whether the statement has a RETURNING clause.
-    pub returning: bool,
+    /// The expressions of the RETURNING clause, if there is one.
+    pub returning: Option<Vec<Expression>>,
 }
 
 #[derive(Clone, Debug)]
@@ -232,8 +247,16 @@ pub(crate) enum Rows {
 #[derive(Clone, Debug)]
 pub(crate) struct Update {
     pub source: Source,
+    pub source_span: Span,
     pub set: Vec<(Column, Expression)>,
+    pub filter: Filter,
+}
+
+/// The clauses that select the rows of an UPDATE or DELETE.
+#[derive(Clone, Debug)]
+pub(crate) struct Filter {
     pub condition: Option<Expression>,
+    pub order: Vec<Order>,
     pub has_limit: bool,
 }
 
@@ -242,9 +265,8 @@ pub(crate) struct Delete {
     /// Target tables of a multi-table `DELETE a, b FROM ..`.
     pub targets: Vec<TableName>,
     pub source: Source,
-    pub condition: Option<Expression>,
-    pub has_limit: bool,
-    pub returning: bool,
+    pub filter: Filter,
+    pub returning: Option<Vec<Expression>>,
 }
 
 #[derive(Clone, Debug)]
@@ -254,12 +276,21 @@ pub(crate) struct Definition {
     pub tables: Vec<TableName>,
     /// Tables that foreign keys reference.
     pub references: Vec<TableName>,
-    /// Constraint names, which MySQL requires to be unique within a database.
-    pub constraints: Vec<At>,
+    /// Names of indexes and constraints that may differ on the servers.
+    pub names: Vec<(At, NameUse)>,
     pub is_view: bool,
     pub is_temporary: bool,
     /// First keyword that copies rows or columns from another table, or renames a table.
     pub other: Option<At>,
+}
+
+/// The role of an index or constraint name in DDL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NameUse {
+    /// A new foreign key or CHECK constraint, whose name must be unique within a database.
+    NewConstraint,
+    Constraint,
+    Index,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -278,7 +309,7 @@ pub(crate) struct Inspection {
     pub table: Option<TableName>,
     /// The `FROM database` clause, which rewriting removes.
     pub database: Option<Span>,
-    /// The LIKE or WHERE clause of SHOW TABLES.
+    /// The LIKE or WHERE clause.
     pub filter: Option<Span>,
 }
 
@@ -286,12 +317,26 @@ pub(crate) struct Inspection {
 pub(crate) enum Inspected {
     /// The SHOW TABLES statement.
     Tables,
-    /// SHOW COLUMNS, SHOW INDEX or DESCRIBE.
+    /// SHOW COLUMNS or DESCRIBE.
     Columns,
+    Indexes,
+    TableStatus,
+    Triggers,
+    Events,
+    Procedures,
+    Functions,
+    /// SHOW DATABASES with a filter.
+    Databases,
     /// The SHOW CREATE TABLE statement.
     Create,
     /// A statement that any server can serve, such as SHOW VARIABLES.
     Server,
+}
+
+impl Span {
+    pub(crate) fn contains(self, at: At) -> bool {
+        (self.from..self.to).contains(&at)
+    }
 }
 
 impl Comparison {

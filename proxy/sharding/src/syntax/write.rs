@@ -1,6 +1,6 @@
 //! Parsing of INSERT, REPLACE, UPDATE and DELETE.
 
-use super::{Column, Delete, Expression, Insert, Parser, Rows, Source, Update};
+use super::{Column, Delete, Expression, Filter, Insert, Parser, Rows, Source, Update};
 use crate::Rejection;
 
 const OPTIONS: [&str; 5] = [
@@ -73,17 +73,18 @@ impl Parser<'_> {
         })
     }
 
-    fn returning(&mut self) -> Result<bool, Rejection> {
+    fn returning(&mut self) -> Result<Option<Vec<Expression>>, Rejection> {
         if !self.takes("RETURNING") {
-            return Ok(false);
+            return Ok(None);
         }
+        let mut values = Vec::new();
         loop {
             if !self.takes("*") {
-                self.expression()?;
+                values.push(self.expression()?);
                 self.alias(true)?;
             }
             if !self.takes(",") {
-                return Ok(true);
+                return Ok(Some(values));
             }
         }
     }
@@ -117,29 +118,35 @@ impl Parser<'_> {
     pub(super) fn update(&mut self) -> Result<Update, Rejection> {
         self.at += 1;
         while self.takes_any(&OPTIONS) {}
+        let from = self.at;
         let source = self.sources()?;
+        let source_span = self.span(from);
         self.needs("SET")?;
         let set = self.assignments()?;
-        let (condition, has_limit) = self.condition()?;
         Ok(Update {
             source,
+            source_span,
             set,
-            condition,
-            has_limit,
+            filter: self.filter()?,
         })
     }
 
-    fn condition(&mut self) -> Result<(Option<Expression>, bool), Rejection> {
+    fn filter(&mut self) -> Result<Filter, Rejection> {
         let condition = if self.takes("WHERE") {
             Some(self.expression()?)
         } else {
             None
         };
+        let mut order = Vec::new();
         if self.takes("ORDER") {
             self.needs("BY")?;
-            self.order()?;
+            order = self.order()?;
         }
-        Ok((condition, self.limit()?.is_some()))
+        Ok(Filter {
+            condition,
+            order,
+            has_limit: self.limit()?.is_some(),
+        })
     }
 
     pub(super) fn delete(&mut self) -> Result<Delete, Rejection> {
@@ -163,13 +170,12 @@ impl Parser<'_> {
         if self.is("USING") {
             return Err(self.unexpected());
         }
-        let (condition, has_limit) = self.condition()?;
+        let filter = self.filter()?;
         let returning = self.returning()?;
         Ok(Delete {
             targets,
             source,
-            condition,
-            has_limit,
+            filter,
             returning,
         })
     }

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_db::{Diagnostic, Proxy, Settings, StartOptions};
+use diwan_db::{Diagnostic, Proxy, Settings, Severity, StartOptions};
 use diwan_external::Address;
 use diwan_net::ServerTls;
 use diwan_node::proxies::db_logs;
@@ -60,7 +60,7 @@ pub(super) struct Db {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Report the errors in a configuration, and the keys that have no effect
+    /// Report the errors in a configuration, the keys that have no effect, and each user's databases
     Check {
         /// ShardingSphere configuration: a file or a directory
         config: PathBuf,
@@ -84,6 +84,20 @@ fn load(path: &Path, pools: bool) -> Result<(Settings, Vec<Diagnostic>), Vec<Dia
     Ok((if pools { settings.pooled() } else { settings }, problems))
 }
 
+/// Prints the logical databases that each user may use.
+fn print_users(settings: &Settings) {
+    for user in &settings.users {
+        let names = settings.databases.iter().map(|database| &*database.name);
+        let names: Vec<&str> = names.filter(|name| user.may_use(name)).collect();
+        let names = if names.is_empty() {
+            "no database".to_owned()
+        } else {
+            names.join(", ")
+        };
+        println!("{}@{} may use {names}", user.name, user.host);
+    }
+}
+
 fn run(arguments: &Db) -> Result<ExitCode, Error> {
     let path = match (&arguments.action, &arguments.config) {
         (Some(Action::Tx(arguments)), _) => return tx::run(arguments),
@@ -99,7 +113,11 @@ fn run(arguments: &Db) -> Result<ExitCode, Error> {
     };
     problems.iter().for_each(|problem| eprintln!("{problem}"));
     if arguments.action.is_some() {
-        return Ok(ExitCode::from(u8::from(!problems.is_empty())));
+        print_users(&settings);
+        let has_warnings = problems
+            .iter()
+            .any(|problem| problem.severity > Severity::Note);
+        return Ok(ExitCode::from(u8::from(has_warnings)));
     }
     let runtime = tokio::runtime::Runtime::new()?;
     let served = runtime.block_on(serve(arguments, settings));

@@ -91,7 +91,11 @@ fn undivided(
     match () {
         () if query.limit.is_some() => Some("LIMIT"),
         () if !query.others.is_empty() => Some("UNION"),
-        () if select.has_windows() => Some("a window function"),
+        () if !root.is_some_and(|root| windows_are_local(names, root, block))
+            && select.has_windows(query) =>
+        {
+            Some("a window function")
+        }
         () if select.rollup => Some("WITH ROLLUP"),
         () if select.is_one_row(names.lexed) => Some("an aggregate"),
         () if !select.group.is_empty() => {
@@ -103,6 +107,37 @@ fn undivided(
         () if select.distinct.is_some() && !covered(&mut select.values()) => Some("DISTINCT"),
         () => None,
     }
+}
+
+/// Returns whether every window function of a block is partitioned by the shard key.
+pub(super) fn windows_are_local(names: &Names<'_, '_>, root: usize, block: usize) -> bool {
+    fn is_local(names: &Names<'_, '_>, root: usize, block: usize, value: &Expression) -> bool {
+        let is_own = match &value.kind {
+            ExpressionKind::Call(call) if call.window => covers(
+                names,
+                root,
+                block,
+                call.arguments[call.partition.clone()].iter(),
+            ),
+            _ => true,
+        };
+        is_own
+            && value
+                .children()
+                .all(|child| is_local(names, root, block, child))
+    }
+    let Block {
+        select: Some(select),
+        query: Some(query),
+        ..
+    } = names.blocks[block]
+    else {
+        return false;
+    };
+    let mut values = select
+        .values()
+        .chain(query.order.iter().map(|order| &order.value));
+    !select.windows && values.all(|value| is_local(names, root, block, value))
 }
 
 /// Returns whether the expressions include all shard keys, so that rows with equal values are in

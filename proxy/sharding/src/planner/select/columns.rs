@@ -8,7 +8,9 @@ use crate::merge::{ColumnPosition, Function, Grouping, SortKey, Weight};
 use crate::names::MemberKind;
 use crate::rewrite::{Bit, Edit};
 use crate::schema::Class;
-use crate::syntax::{Column, Expression, ExpressionKind, Item, ItemValue, Order, has_aggregate};
+use crate::syntax::{
+    Column, Expression, ExpressionKind, Item, ItemValue, Order, has_aggregate, has_window,
+};
 
 impl<'r> Builder<'r, '_, '_> {
     /// Returns the position of a select item, counted from the start, or from the end if a `*`
@@ -107,7 +109,10 @@ impl<'r> Builder<'r, '_, '_> {
                 Some(self.names.definition(member, &name)?.class.clone())
             }
             ExpressionKind::Call(call) => match self.aggregate(value)? {
-                (_, Function::Min(_) | Function::Max(_)) => self.class(call.arguments.first()?),
+                // MIN and MAX compare ENUM and SET values as strings.
+                (_, Function::Min(_) | Function::Max(_)) => self
+                    .class(call.arguments.first()?)
+                    .filter(|class| *class != Class::Listed),
                 (_, Function::Concat(_)) => None,
                 _ => Some(Class::Double),
             },
@@ -140,15 +145,19 @@ impl<'r> Builder<'r, '_, '_> {
     /// compute.
     pub(super) fn weight(&mut self, value: &Expression) -> Result<Option<Weight>, Rejection> {
         let class = self.class(value);
-        let (start, end) = match class {
+        let pattern = match class {
             Some(Class::Text {
                 is_unpadded: true, ..
-            }) => ("WEIGHT_STRING(", ")"),
+            }) => "WEIGHT_STRING(#)",
             // Emulate PAD SPACE: trailing spaces are ignored, and a longer string compares against
             // a space.
-            None | Some(Class::Text { .. }) => ("WEIGHT_STRING(CONCAT(RTRIM(", "), ' '))"),
+            Some(Class::Text { .. }) => "WEIGHT_STRING(CONCAT(RTRIM(#), ' '))",
+            // Only the server can determine an expression's collation, and whether it has PAD SPACE.
+            None => {
+                "WEIGHT_STRING(IF(CONCAT(#) = CONCAT(#, ' '), CONCAT(RTRIM(#), ' '), CONCAT(#)))"
+            }
             // ENUM and SET values sort by their position in the definition.
-            Some(Class::Listed) => ("(", " + 0)"),
+            Some(Class::Listed) => "(# + 0)",
             Some(Class::Other) => {
                 let text = self.text(value.span);
                 return refuse(
@@ -160,20 +169,25 @@ impl<'r> Builder<'r, '_, '_> {
             }
             Some(_) => return Ok(None),
         };
-        let number = self.derived.len();
-        let copy = Bit::Copy(self.bytes(value.span));
         // The sort key is the same for all rows of a group, but ONLY_FULL_GROUP_BY requires an
         // aggregate around it.
         let is_grouped = self.splits_groups || !self.select.group.is_empty() && !self.drops_group;
-        let (start, end) = if is_grouped && !has_aggregate(self.names.lexed, value) {
-            (format!("MAX({start}"), format!("{end})"))
+        let pattern = if is_grouped && !has_aggregate(self.names.lexed, value) && !has_window(value)
+        {
+            format!("MAX({pattern})")
         } else {
-            (start.to_owned(), end.to_owned())
+            pattern.to_owned()
         };
-        let value = vec![Bit::Text(start), copy, Bit::Text(end)];
+        let mut bits = Vec::new();
+        for text in pattern.split('#') {
+            bits.extend([
+                Bit::Text(text.to_owned()),
+                Bit::Copy(self.bytes(value.span)),
+            ]);
+        }
+        bits.pop();
         Ok(Some(Weight {
-            place: self.derive("WEIGHT_DERIVED", number, value),
-            must_be_padded: class.is_none(),
+            place: self.derive("WEIGHT_DERIVED", self.derived.len(), bits),
         }))
     }
 

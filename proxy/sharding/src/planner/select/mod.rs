@@ -9,7 +9,7 @@ mod having;
 
 use std::ops::Range;
 
-use closed::covers;
+use closed::{covers, windows_are_local};
 use formula::Names as Meaning;
 
 use super::Request;
@@ -190,6 +190,19 @@ impl Builder<'_, '_, '_> {
                 }
             }
         }
+        let has_formulas = !self.merge.formulas.is_empty() || self.merge.filter.is_some();
+        let has_average = |(_, function): &(_, Function)| {
+            matches!(function, Function::Average(..) | Function::AverageDistinct)
+        };
+        if self.request.context.has_unusual_arithmetic
+            && (has_formulas || self.merge.functions.iter().any(has_average))
+        {
+            return refuse(
+                "the session's settings change how expressions of aggregates are evaluated",
+                "Select the plain aggregates and compute the expression in the application",
+            );
+        }
+        self.merge.is_uniform = true;
         self.limit()?;
         self.finish_derived();
         let is_ordered = !self.query.order.is_empty() || !self.merge.order.is_empty();
@@ -199,7 +212,9 @@ impl Builder<'_, '_, '_> {
             && !has_group
             && self.query.limit.is_none()
             && !self.query.locks
-            && !self.changes_in_union();
+            && !self.changes_in_union()
+// These options are valid only in the first SELECT of a UNION.
+&& !(0..select.items[0].span.from).any(|at| self.names.lexed.is_any(at, &["SQL_NO_CACHE", "SQL_CACHE", "SQL_BUFFER_RESULT", "HIGH_PRIORITY"]));
         Ok(Merging {
             edits: self.edits,
             merge: self.merge,
@@ -209,15 +224,28 @@ impl Builder<'_, '_, '_> {
 
     fn mode(&self, root: usize) -> Result<Mode, Rejection> {
         let (select, lexed) = (self.select, self.names.lexed);
-        if select.has_windows() {
-            return refuse(
-                "a window function is not supported across shards",
-                "Add a condition on the shard key",
-            );
-        }
+
         let is_grouped = !select.group.is_empty();
         let has_aggregates = select.values().any(|value| has_aggregate(lexed, value))
             || (self.query.order.iter()).any(|order| has_aggregate(lexed, &order.value));
+        if select.has_windows(self.query) {
+            let groups = select.group.iter().map(|group| &group.value);
+            let are_groups_local = if is_grouped {
+                covers(self.names, root, self.block, groups)
+            } else {
+                !has_aggregates && select.having.is_none()
+            };
+            if are_groups_local
+                && select.distinct.is_none()
+                && windows_are_local(self.names, root, self.block)
+            {
+                return Ok(Mode::Rows);
+            }
+            return refuse(
+                "a window function is not supported across shards",
+                "Partition the window by the shard key",
+            );
+        }
         if !is_grouped && !has_aggregates {
             if select.having.is_some() {
                 return refuse(

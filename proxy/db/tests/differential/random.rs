@@ -1,4 +1,4 @@
-//! Seeded generator of statements on the tables of `mariadb::BANK`.
+//! Seeded generator of statements on the tables of the bank.
 
 /// A seeded pseudo-random number generator.
 pub struct Random(pub u64);
@@ -83,6 +83,7 @@ impl Random {
             "MIN(clock)",
             "MAX(small)",
             "MIN(code)",
+            "MAX(kind)",
             "BIT_XOR(small)",
             "IFNULL(SUM(balance), 0)",
             "COALESCE(MAX(small), 0) + 2 * COUNT(*)",
@@ -138,7 +139,8 @@ impl Random {
             _ => String::new(),
         };
         let (one, two) = (self.pick(&aggregates), self.pick(&aggregates));
-        match self.below(36) {
+        match self.below(41) {
+            36.. => (self.nested(), true),
             34.. => {
                 let key = self.pick(&exact);
                 let order = self.pick(&["", " ORDER BY 1", " ORDER BY 2 DESC, 1"]);
@@ -367,7 +369,8 @@ impl Random {
                 "SELECT DISTINCT {value} FROM account a {join} entry e ON a.id = e.account_id GROUP BY {key} ORDER BY 1, 2"
             ),
             6 => {
-                let name = self.pick(&["balance", "x", "small"]);
+                // GROUP BY prefers the column `id` to the alias.
+                let name = self.pick(&["id", "x", "small"]);
                 format!(
                     "SELECT small AS {name}, COUNT(*) FROM account GROUP BY {name} ORDER BY 1, 2"
                 )
@@ -403,8 +406,63 @@ impl Random {
         format!("{one} {} {two}{more} ORDER BY {order}", sets[0])
     }
 
-    /// Returns an arbitrary join. The planner must either prove that the rows are colocated or
-    /// reject it.
+    /// Returns a query with subqueries or windows.
+    fn nested(&mut self) -> String {
+        let inner = self.pick(&[
+            "1 = 1",
+            "e.amount > 20",
+            "e.account_id = 7",
+            "e.id < 0",
+            "e.currency = 'EUR'",
+            "e.id = a.id",
+            "e.amount = a.small",
+        ]);
+        let value = self.pick(&[
+            "e.amount",
+            "e.account_id",
+            "e.id % 7",
+            "NULLIF(e.amount, 3)",
+        ]);
+        let aggregate = self.pick(&["MAX", "AVG", "SUM", "COUNT", "0.5 * AVG", "MIN"]);
+        let (column, not) = (
+            self.pick(&["a.id", "a.small", "a.balance"]),
+            self.pick(&["", "NOT "]),
+        );
+        let other = self.pick(&["opened", "code", "kind", "clock", "rate", "owner"]);
+        let condition = match self.below(8) {
+            0 => format!("{column} {not}IN (SELECT {value} FROM entry e WHERE {inner})"),
+            1 => format!("{column} > (SELECT {aggregate}({value}) FROM entry e WHERE {inner})"),
+            2 => format!("{not}EXISTS (SELECT * FROM entry e WHERE {inner})"),
+            3 => format!(
+                "{column} >= {} (SELECT {value} FROM entry e WHERE {inner})",
+                self.pick(&["ALL", "ANY"])
+            ),
+            4 => format!("a.{other} {not}IN (SELECT b.{other} FROM account b WHERE b.id < 9)"),
+            5 => format!("a.{other} = (SELECT MAX(b.{other}) FROM account b)"),
+            6 => {
+                let partition = self.pick(&["PARTITION BY account_id", "PARTITION BY amount", ""]);
+                return format!(
+                    "SELECT id, SUM(amount) OVER ({partition} ORDER BY id) s FROM entry ORDER BY s, id LIMIT 30"
+                );
+            }
+            _ => {
+                let join = self.pick(&["JOIN", "LEFT JOIN", "RIGHT JOIN"]);
+                let filter = self.pick(&[
+                    "a.id < 9",
+                    "b.small > 1",
+                    "b.id IS NULL",
+                    "IFNULL(a.small, 0) = 0",
+                ]);
+                let place = self.pick(&["WHERE", "AND"]);
+                return format!(
+                    "SELECT a.id, b.id, b.{other} FROM account a {join} account b ON a.{other} = b.{other} AND a.id > b.id {place} {filter} ORDER BY 1, 2"
+                );
+            }
+        };
+        format!("SELECT a.id FROM account a WHERE {condition} ORDER BY 1")
+    }
+
+    /// Returns an arbitrary join, whose rows may or may not be colocated.
     fn join(&mut self) -> String {
         let ons = [
             "a.id = e.account_id",

@@ -1,0 +1,105 @@
+//! The version and defaults that the proxy adopts from the first reachable database.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use diwan_mysql::{Capabilities, Greeting, Status};
+use tokio::time::sleep;
+
+use super::Cluster;
+use crate::Settings;
+use crate::backend::{Backend, BackendError};
+use crate::login::greeted;
+
+/// Delay between attempts to reach the first database at startup.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The settings of a new session on the servers.
+#[derive(Debug, Default)]
+pub(crate) struct Defaults {
+    /// Default collation ID of each character set.
+    pub(crate) collations: HashMap<Vec<u8>, u16>,
+    pub(crate) sql_mode: Vec<u8>,
+    pub(crate) div_precision_increment: Vec<u8>,
+}
+
+/// Returns the handshake to send to clients, and the defaults of the same database.
+pub(super) async fn first_profile(settings: &Settings) -> (Greeting, Defaults) {
+    loop {
+        for (number, source) in settings.sources.iter().enumerate() {
+            let greeted = greeted(source).await;
+            let greeting = match greeted.and_then(|(_, first)| Ok(Greeting::read(&first)?)) {
+                Ok(greeting) => greeting,
+                Err(error) => {
+                    tracing::warn!(database = source.name, %error, "database is unreachable");
+                    continue;
+                }
+            };
+            match defaults(number, settings).await {
+                Ok(defaults) => return (own(greeting, &defaults), defaults),
+                Err(error) => tracing::warn!(%error, "failed to read the settings of the database"),
+            }
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Returns whether a value of `sql_mode`, which may be quoted, includes a mode.
+pub(crate) fn has_mode(sql_mode: &[u8], mode: &str) -> bool {
+    sql_mode
+        .split(|byte| b",'".contains(byte))
+        .any(|part| part == mode.as_bytes())
+}
+
+fn own(greeting: Greeting, defaults: &Defaults) -> Greeting {
+    let escapes = if has_mode(&defaults.sql_mode, "NO_BACKSLASH_ESCAPES") {
+        Status::NO_BACKSLASH_ESCAPES
+    } else {
+        0
+    };
+    Greeting {
+        status: Status::AUTOCOMMIT | escapes,
+        capabilities: greeting.capabilities & Capabilities::MYSQL
+            | Capabilities::FOUND_ROWS
+            | Capabilities::LONG_FLAG
+            | Capabilities::DATABASE
+            | Capabilities::LOCAL_FILES
+            | Capabilities::IGNORE_SPACE
+            | Capabilities::PROTOCOL_41
+            | Capabilities::TRANSACTIONS
+            | Capabilities::SECURE_CONNECTION
+            | Capabilities::MULTI_STATEMENTS
+            | Capabilities::MULTI_RESULTS
+            | Capabilities::PREPARED_MULTI_RESULTS
+            | Capabilities::PLUGIN_AUTH
+            | Capabilities::ATTRIBUTES
+            | Capabilities::PLUGIN_AUTH_COUNTED
+            | Capabilities::SESSION_TRACK
+            | Capabilities::DEPRECATE_EOF,
+        extended: greeting.extended & Capabilities::EXTENDED_BULK,
+        ..greeting
+    }
+}
+
+async fn defaults(number: usize, settings: &Settings) -> Result<Defaults, BackendError> {
+    let mut backend =
+        Backend::connect(number, &settings.sources[number], Cluster::own_kind()).await?;
+    let mut defaults = Defaults::default();
+    let sql = b"SELECT CHARACTER_SET_NAME, ID FROM information_schema.COLLATIONS WHERE IS_DEFAULT = 'Yes'";
+    for row in backend.rows(sql).await? {
+        if let [Some(name), Some(id)] = &row[..]
+            && let Ok(Ok(id)) = std::str::from_utf8(id).map(str::parse)
+        {
+            defaults.collations.insert(name.clone(), id);
+        }
+    }
+    for row in backend
+        .rows(b"SELECT @@sql_mode, @@div_precision_increment")
+        .await?
+    {
+        if let Ok([Some(mode), Some(digits)]) = <[_; 2]>::try_from(row) {
+            (defaults.sql_mode, defaults.div_precision_increment) = (mode, digits);
+        }
+    }
+    Ok(defaults)
+}

@@ -1,0 +1,243 @@
+//! The data sources and rules of the logical databases.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use diwan_document::{Node, TAG, Value};
+use diwan_sharding::Rules;
+
+use super::groups::{Group, read_groups};
+use super::reader::{Reader, entries, text_of};
+use super::url::unused_options;
+use super::{DataSource, LogicalDatabase, Severity};
+
+/// Default `maxPoolSize` of a data source.
+const CONNECTIONS_MAX: usize = 50;
+
+/// The keys of a data source, each followed by its alternative names.
+const URL: [&str; 2] = ["url", "jdbcUrl"];
+const USER: [&str; 2] = ["username", "user"];
+const POOL_SIZE: [&str; 2] = ["maxPoolSize", "maximumPoolSize"];
+
+/// The keys of one file that define a logical database.
+#[derive(Default)]
+pub(super) struct Section {
+    pub(super) file: PathBuf,
+    /// The line and value of `databaseName`.
+    pub(super) name: Option<(u32, String)>,
+    pub(super) sources: Vec<DataSource>,
+    pub(super) rules: Vec<Node>,
+}
+
+fn is_group_rule(rule: &Node) -> bool {
+    let tag = rule.get(TAG).map(text_of).unwrap_or_default();
+    tag == "READWRITE_SPLITTING" || tag == "REPLICA_QUERY"
+}
+
+/// Returns the names that rules can refer to: groups, and data sources outside any group.
+fn logical_sources<'a>(sources: &'a [DataSource], groups: &'a [Group]) -> Vec<&'a str> {
+    let members: BTreeSet<&String> = groups
+        .iter()
+        .flat_map(|group| group.replicas.iter().chain([&group.primary]))
+        .collect();
+    let alone = sources
+        .iter()
+        .map(|source| &source.name)
+        .filter(|name| !members.contains(name));
+    groups
+        .iter()
+        .map(|group| &group.name)
+        .chain(alone)
+        .map(|name| &**name)
+        .collect()
+}
+
+impl Reader {
+    /// Reads `dataSources`. `common` holds the defaults of `dataSourceCommon`.
+    pub(super) fn sources(&mut self, section: &mut Section, node: &Node, common: Option<&Node>) {
+        let file = &section.file;
+        if !matches!(node.value, Value::Map(_) | Value::Null) {
+            return self.error(file, node.line, "dataSources must be a mapping");
+        }
+        for entry in entries(Some(node)) {
+            let of = |keys: &[&str]| {
+                let mut nodes = [&entry.node].into_iter().chain(common);
+                nodes
+                    .find_map(|node| keys.iter().find_map(|key| node.get(key)))
+                    .map(text_of)
+                    .unwrap_or_default()
+            };
+            let (url, place) = (of(&URL), format!("dataSources.{}", entry.key));
+            match DataSource::from_url(&url, &of(&USER), &of(&["password"])) {
+                Ok(source) => section.sources.push(DataSource {
+                    name: entry.key.clone(),
+                    connections_max: of(&POOL_SIZE).parse().unwrap_or(CONNECTIONS_MAX).max(1),
+                    ..source
+                }),
+                Err(why) => self.error(file, entry.line, format!("{place}.url: {why}")),
+            }
+            let is_used = |key: &&str| {
+                [URL, USER, POOL_SIZE, ["password", TAG]]
+                    .iter()
+                    .any(|keys| keys.contains(key))
+            };
+            let keys = entries(Some(&entry.node))
+                .iter()
+                .chain(entries(common))
+                .map(|entry| &*entry.key);
+            for (what, unused) in [
+                ("keys", keys.filter(|key| !is_used(key)).collect()),
+                ("URL options", unused_options(&url)),
+            ] {
+                if !Vec::is_empty(&unused) {
+                    self.problem(
+                        file,
+                        entry.line,
+                        format!(
+                            "{place}: these {what} have no effect: {}",
+                            unused.join(", ")
+                        ),
+                        Severity::Note,
+                    );
+                }
+            }
+        }
+    }
+
+    /// Returns the logical databases and all their data sources.
+    pub(super) fn databases(&mut self) -> (Vec<LogicalDatabase>, Vec<DataSource>) {
+        let sections = self.one_section_per_database();
+        let is_shared = |name: &str| {
+            let owners = sections
+                .iter()
+                .filter(|section| section.sources.iter().any(|source| source.name == name));
+            owners.count() > 1
+        };
+        let (mut databases, mut sources): (Vec<LogicalDatabase>, _) = (Vec::new(), Vec::new());
+        for section in &sections {
+            let (line, name) = match (&section.name, section.sources.first()) {
+                (Some((line, name)), None) => {
+                    self.ignored(
+                        &section.file,
+                        *line,
+                        &format!("the database {name}, which has no data sources,"),
+                    );
+                    continue;
+                }
+                (None, None) => continue,
+                (Some(name), _) => name.clone(),
+                (None, Some(first)) => (1, first.database.clone()),
+            };
+            if databases
+                .iter()
+                .any(|other| other.name.eq_ignore_ascii_case(&name))
+            {
+                self.error(
+                    &section.file,
+                    line,
+                    format!("the database {name} is defined twice"),
+                );
+            }
+            let (groups, rules) = self.rules(section);
+            let mut own = Vec::new();
+            for source in &section.sources {
+                own.push((source.name.clone(), sources.len()));
+                sources.push(DataSource {
+                    // The decision log and the metrics identify a data source by its name.
+                    name: if is_shared(&source.name) {
+                        format!("{name}.{}", source.name)
+                    } else {
+                        source.name.clone()
+                    },
+                    is_replica: groups
+                        .iter()
+                        .any(|group| group.replicas.contains(&source.name)),
+                    ..source.clone()
+                });
+            }
+            databases.push(LogicalDatabase {
+                name,
+                sources: own,
+                groups,
+                rules,
+            });
+        }
+        (databases, sources)
+    }
+
+    /// Returns the sections. The keys of a proxy's only database may be spread over several files.
+    fn one_section_per_database(&mut self) -> Vec<Section> {
+        let sections = std::mem::take(&mut self.sections);
+        if sections
+            .iter()
+            .filter(|section| section.name.is_some())
+            .count()
+            > 1
+        {
+            for section in sections.iter().filter(|section| section.name.is_none()) {
+                self.error(
+                    &section.file,
+                    1,
+                    "databaseName is missing, and there are several databases",
+                );
+            }
+            return sections;
+        }
+        let mut whole = Section::default();
+        for section in sections {
+            if !section.rules.is_empty() && !whole.rules.is_empty() {
+                self.error(
+                    &section.file,
+                    section.rules[0].line,
+                    "rules are defined twice",
+                );
+            } else if !section.rules.is_empty() || whole.file.as_os_str().is_empty() {
+                (whole.file, whole.rules) = (section.file, section.rules);
+            }
+            whole.name = whole.name.or(section.name);
+            whole.sources.extend(section.sources);
+        }
+        vec![whole]
+    }
+
+    fn rules(&mut self, section: &Section) -> (Vec<Group>, Rules) {
+        let (file, mut groups) = (&section.file, Vec::new());
+        for rule in section.rules.iter().filter(|rule| is_group_rule(rule)) {
+            for group in read_groups(rule, &mut |line, text| self.error(file, line, text)) {
+                for name in group.replicas.iter().chain([&group.primary]) {
+                    if !section.sources.iter().any(|source| source.name == *name) {
+                        self.error(
+                            file,
+                            rule.line,
+                            format!("{}: unknown data source {name}", group.name),
+                        );
+                    }
+                }
+                groups.push(group);
+            }
+        }
+        let is_placement = |rule: &Node| {
+            matches!(
+                rule.get(TAG).map(text_of).as_deref(),
+                Some("SINGLE" | "BROADCAST")
+            )
+        };
+        // These two rules have no effect with a single data source.
+        let is_plain = section.sources.len() == 1 && section.rules.iter().all(is_placement);
+        let others: Vec<&Node> = section
+            .rules
+            .iter()
+            .filter(|rule| !is_plain && !is_group_rule(rule))
+            .collect();
+        let (rules, problems) = Rules::read(&others, &logical_sources(&section.sources, &groups));
+        for problem in problems {
+            let severity = if problem.is_fatal {
+                Severity::Error
+            } else {
+                Severity::Warning
+            };
+            self.problem(file, problem.line, problem.text, severity);
+        }
+        (groups, rules)
+    }
+}

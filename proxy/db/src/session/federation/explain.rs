@@ -1,0 +1,130 @@
+//! `EXPLAIN` of a federated query, which lists its steps without running them.
+
+use diwan_mysql::Done;
+use diwan_sharding::{Action, Format, FragmentRows, Plan};
+
+use super::{Logical, SUBQUERIES_MAX};
+use crate::session::client::Ending;
+use crate::session::{CommandError, Session};
+
+const COLUMNS: [(&str, bool); 5] = [
+    ("id", true),
+    ("step", false),
+    ("target", false),
+    ("data_sources", false),
+    ("statement", false),
+];
+
+/// The rows of the result.
+#[derive(Default)]
+struct Steps(Vec<Vec<Option<Vec<u8>>>>);
+
+impl Steps {
+    fn add(&mut self, step: &str, target: Option<&str>, mut sources: Vec<String>, sql: &[u8]) {
+        sources.sort();
+        sources.dedup();
+        let (id, sources) = ((self.0.len() + 1).to_string(), sources.join(", "));
+        let values = [
+            Some(id.as_bytes()),
+            Some(step.as_bytes()),
+            target.map(str::as_bytes),
+            Some(sources.as_bytes()),
+            Some(sql),
+        ];
+        self.0
+            .push(values.map(|value| value.map(<[u8]>::to_vec)).to_vec());
+    }
+}
+
+impl Session {
+    /// Returns the data sources of a statement, or `None` if the planner rejects it.
+    fn source_names(&mut self, statement: &Logical) -> Option<Vec<String>> {
+        let Ok(Plan {
+            action: Action::Run { parts, .. },
+            ..
+        }) = self.plan_inner(statement)
+        else {
+            return None;
+        };
+        Some(parts.iter().map(|part| part.source.to_string()).collect())
+    }
+
+    pub(super) async fn explain(
+        &mut self,
+        mut statement: Logical,
+        format: Format,
+    ) -> Result<(Ending, Done), CommandError> {
+        let mut steps = Steps::default();
+        let mut shards = None;
+        for number in 1..=SUBQUERIES_MAX {
+            let all = self.database.planner.subqueries(
+                &statement.sql,
+                &statement.values(),
+                &self.context,
+            )?;
+            let Some(subquery) = all.first().filter(|_| shards.is_none()) else {
+                break;
+            };
+            let (name, query) = (
+                format!("@subquery_{number}"),
+                statement.derived(&subquery.query),
+            );
+            steps.add(
+                "subquery",
+                Some(&name),
+                self.source_names(&query).unwrap_or_default(),
+                &query.sql,
+            );
+            statement = statement.derived(&subquery.with_text(&name));
+            shards = self.source_names(&statement);
+        }
+        if let Some(sources) = shards {
+            let word = statement
+                .sql
+                .windows(6)
+                .position(|word| word.eq_ignore_ascii_case(b"SELECT"));
+            steps.add("merge", None, sources, &statement.sql[word.unwrap_or(0)..]);
+        } else if let Some(federation) = self.federation(&statement, true)? {
+            for fragment in &federation.fragments {
+                let (sources, sql) = match &fragment.rows {
+                    FragmentRows::Catalog(read) => {
+                        let parts = self.catalog_parts(read)?;
+                        let sql = parts
+                            .first()
+                            .map(|(.., part)| part.sql.clone())
+                            .unwrap_or_default();
+                        (
+                            parts
+                                .iter()
+                                .map(|(.., part)| part.source.to_string())
+                                .collect(),
+                            sql,
+                        )
+                    }
+                    FragmentRows::Subquery(query) | FragmentRows::Table { query, .. } => {
+                        let mut query = statement.derived(query);
+                        let sources = self.source_names(&query).unwrap_or_default();
+                        if let FragmentRows::Table {
+                            keys: Some(keys), ..
+                        } = &fragment.rows
+                        {
+                            query.sql.extend(
+                                format!(" AND {} IN ({})", keys.column, keys.query).into_bytes(),
+                            );
+                        }
+                        (sources, query.sql)
+                    }
+                };
+                steps.add("copy", Some(&fragment.table), sources, &sql);
+            }
+            steps.add(
+                "query",
+                None,
+                vec![federation.query.source.to_string()],
+                &federation.query.sql,
+            );
+        }
+        self.client.table(&COLUMNS, &steps.0, format).await?;
+        Ok((Ending::Rows, Done::default()))
+    }
+}

@@ -1,0 +1,184 @@
+//! Reading of a federation's fragments from the shards.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use diwan_mysql::ServerError;
+use diwan_sharding::{CatalogRead, CatalogRows, Federation, FragmentRows, JoinKeys, Part};
+
+use super::{Failure, Logical, Scratch};
+use crate::cluster::Database;
+use crate::session::client::Sink;
+use crate::session::{CommandError, Session};
+
+/// Number of join keys in one query for a fragment.
+const BATCH_KEYS: usize = 10_000;
+
+/// One query on `information_schema`: its logical database, its index among the queries of that
+/// database, and its data source.
+type CatalogPart = (Arc<Database>, usize, usize, Part);
+
+/// Returns whether a collation belongs to utf8mb4. Source: information_schema.COLLATIONS of MySQL 8
+fn is_utf8mb4(collation: u8) -> bool {
+    matches!(collation, 45 | 46 | 224..=247 | 255)
+}
+
+impl Session {
+    /// Fills the temporary tables. Meanwhile, the shards send text as utf8mb4, which can represent
+    /// the values of every column.
+    pub(super) async fn load_fragments(
+        &mut self,
+        scratch: Box<Scratch>,
+        federation: &Federation,
+        statement: &Logical,
+    ) -> Result<Box<Scratch>, Failure> {
+        const RESULTS: &str = "character_set_results";
+        let mut own = self.variables.clone();
+        let current = own.system(RESULTS).map(<[u8]>::to_vec);
+        if current
+            .as_ref()
+            .map_or(!is_utf8mb4(self.kind.charset), |name| name != b"'utf8mb4'")
+        {
+            self.variables = Arc::new(own.with(RESULTS, "'utf8mb4'"));
+            // With an explicit value, a connection can return to it inside a transaction.
+            own = Arc::new(own.with(
+                RESULTS,
+                current.unwrap_or_else(|| self.kind.charset.to_string().into_bytes()),
+            ));
+        }
+        let outcome = self.load_all(scratch, federation, statement).await;
+        self.variables = own;
+        outcome
+    }
+
+    async fn load_all(
+        &mut self,
+        mut scratch: Box<Scratch>,
+        federation: &Federation,
+        statement: &Logical,
+    ) -> Result<Box<Scratch>, Failure> {
+        for fragment in &federation.fragments {
+            scratch.begin_table(
+                &fragment.table,
+                matches!(fragment.rows, FragmentRows::Subquery(_)),
+            );
+            match &fragment.rows {
+                FragmentRows::Subquery(query) => {
+                    scratch = self.copy_rows(scratch, &statement.derived(query)).await?
+                }
+                FragmentRows::Table { query, keys } => {
+                    for condition in key_conditions(&mut scratch, keys.as_ref()).await? {
+                        let mut batch = statement.derived(query);
+                        // One more row than the budget allows is enough to exceed it.
+                        batch.sql.extend(
+                            format!(
+                                "{condition} LIMIT {}",
+                                scratch.rows_left().saturating_add(1)
+                            )
+                            .into_bytes(),
+                        );
+                        scratch = self.copy_rows(scratch, &batch).await?;
+                    }
+                }
+                FragmentRows::Catalog(read) => {
+                    for row in self.read_catalog(read).await?.into_rows() {
+                        scratch.push_texts(&row).await;
+                    }
+                    self.finish_rows(&mut scratch).await?;
+                }
+            }
+        }
+        Ok(scratch)
+    }
+
+    /// Runs a query and inserts its rows into the current temporary table.
+    async fn copy_rows(
+        &mut self,
+        scratch: Box<Scratch>,
+        query: &Logical,
+    ) -> Result<Box<Scratch>, Failure> {
+        let plan = self.plan_inner(query)?;
+        let previous = self.client.sink.replace(Sink::Table(scratch));
+        // The binary protocol has the exact values of FLOAT columns.
+        let outcome = self
+            .run_plan(plan, &query.sql, Some(&query.parameters))
+            .await;
+        let Some(Sink::Table(mut scratch)) = std::mem::replace(&mut self.client.sink, previous)
+        else {
+            return Err(ServerError::new(1105, b"HY000", "the temporary table was lost").into());
+        };
+        match outcome {
+            // The merge was rejected or needed too much memory, or a column no longer exists.
+            Err(CommandError::Told(error)) if [1235, 1038, 1054].contains(&error.number) => {
+                return Err(Failure::Plan(error));
+            }
+            outcome => outcome?,
+        };
+        self.finish_rows(&mut scratch).await?;
+        Ok(scratch)
+    }
+
+    async fn finish_rows(&self, scratch: &mut Scratch) -> Result<(), Failure> {
+        let (outcome, counters) = (scratch.finish_rows().await, &self.cluster.counters);
+        counters
+            .copied_rows
+            .fetch_add(scratch.take_new_rows(), Relaxed);
+        counters
+            .over_budget
+            .fetch_add(scratch.is_over_budget().into(), Relaxed);
+        outcome
+    }
+
+    /// Returns the queries that read a view of `information_schema` for the user's databases.
+    pub(super) fn catalog_parts(
+        &self,
+        read: &CatalogRead,
+    ) -> Result<Vec<CatalogPart>, ServerError> {
+        let mut all = Vec::new();
+        for database in self.cluster.databases_of(&self.user) {
+            for (at, part) in database.planner.catalog_parts(read).into_iter().enumerate() {
+                all.push((database.clone(), at, database.primary(&part.source)?, part));
+            }
+        }
+        Ok(all)
+    }
+
+    async fn read_catalog(&mut self, read: &CatalogRead) -> Result<CatalogRows, CommandError> {
+        let mut all = CatalogRows::default();
+        for (database, at, source, part) in self.catalog_parts(read)? {
+            let mut held = self.acquire(source).await?;
+            let add = |columns: &[String], row| {
+                database
+                    .planner
+                    .add_catalog_row(read, at, columns, row, &mut all)
+            };
+            let outcome = held.backend.each_row(&part.sql, add).await;
+            self.keep_after(held, outcome).await?;
+        }
+        Ok(all)
+    }
+}
+
+/// Returns the condition to add to each of a fragment's queries. Without join keys, or with too
+/// many, there is one empty condition.
+async fn key_conditions(
+    scratch: &mut Scratch,
+    keys: Option<&JoinKeys>,
+) -> Result<Vec<String>, Failure> {
+    let Some(keys) = keys else {
+        return Ok(vec![String::new()]);
+    };
+    Ok(
+        match scratch
+            .literals(&keys.query)
+            .await
+            .map_err(|error| error.to_client())?
+        {
+            Some(values) => values
+                .chunks(BATCH_KEYS)
+                .map(|batch| format!(" AND {} IN ({})", keys.column, batch.join(", ")))
+                .collect(),
+            None => vec![String::new()],
+        },
+    )
+}

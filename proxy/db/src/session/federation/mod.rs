@@ -1,0 +1,384 @@
+//! Execution of the queries that the shards cannot answer independently. `diwan-sharding` plans
+//! them and describes the design.
+//!
+//! Fragments are read on the session's own connections, so they see its uncommitted changes. The
+//! temporary tables are on a separate connection, which is closed unless the query succeeds. The
+//! server then drops them, as it does if the proxy is killed.
+
+mod explain;
+mod fragments;
+mod scratch;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use diwan_mysql::{Done, Parameter, ServerError};
+use diwan_sharding::{
+    Action, Federation, Format, FragmentRows, Plan, Rejection, Schema, Subquery, Value, Written,
+};
+
+use super::client::Ending;
+use super::parameters::{arguments, value_of};
+use super::statement::{Interruption, found_rows, relay, send};
+use super::{CommandError, Session};
+use crate::backend::{Backend, BackendError, ResponseStart};
+use scratch::RowLiterals;
+pub(crate) use scratch::Scratch;
+
+/// Maximum number of subqueries of one statement that are run in advance.
+const SUBQUERIES_MAX: usize = 32;
+
+/// A statement with logical names, and its parameters.
+struct Logical {
+    sql: Vec<u8>,
+    parameters: Vec<Parameter>,
+}
+
+impl Logical {
+    /// Returns a statement that the planner has derived from this one.
+    fn derived(&self, written: &Written) -> Self {
+        Self {
+            sql: written.sql.clone(),
+            parameters: arguments(&written.parameters, &self.parameters),
+        }
+    }
+
+    fn values(&self) -> Vec<Value> {
+        self.parameters.iter().map(value_of).collect()
+    }
+}
+
+/// The reason why a federation has not produced a result.
+enum Failure {
+    /// A fragment is unsuitable or the schema is out of date, so another plan may succeed.
+    Plan(ServerError),
+    Final(CommandError),
+}
+
+impl<T: Into<CommandError>> From<T> for Failure {
+    fn from(error: T) -> Self {
+        Self::Final(error.into())
+    }
+}
+
+impl Session {
+    /// Runs a statement that the planner or the merger has rejected. Returns `rejection` if the
+    /// statement is not a plain read.
+    pub(super) async fn federate(
+        &mut self,
+        sql: &[u8],
+        parameters: Option<&[Parameter]>,
+        rejection: ServerError,
+    ) -> Result<(Ending, Done), CommandError> {
+        let format = if parameters.is_some() {
+            Format::Binary
+        } else {
+            Format::Text
+        };
+        let mut statement = Logical {
+            sql: sql.to_vec(),
+            parameters: parameters.unwrap_or_default().to_vec(),
+        };
+        self.read_temporary_tables(sql).await?;
+        let outcome = async {
+            let Some(federation) = self.federation(&statement, true)? else {
+                return Err(rejection.clone().into());
+            };
+            if federation.explains {
+                return self.explain(statement, format).await;
+            }
+            if !self.commits_itself && self.transaction.is_none() {
+                self.begin(false, false);
+            }
+            if let Some(response) = self.substitute_subqueries(&mut statement, format).await? {
+                return Ok(response);
+            }
+            self.run_on_copies(&statement, format, rejection).await
+        };
+        let outcome = outcome.await;
+        self.context.temporary = None;
+        outcome
+    }
+
+    fn federation(
+        &self,
+        statement: &Logical,
+        uses_subqueries: bool,
+    ) -> Result<Option<Federation>, Rejection> {
+        self.database.planner.federate(
+            &statement.sql,
+            &statement.values(),
+            &self.context,
+            uses_subqueries,
+        )
+    }
+
+    /// Plans a part of the client's statement, to which `sql_select_limit` does not apply.
+    fn plan_inner(&mut self, statement: &Logical) -> Result<Plan, Rejection> {
+        let limit = self.context.select_limit.take();
+        let plan = self
+            .database
+            .planner
+            .plan(&statement.sql, &statement.values(), &self.context);
+        self.context.select_limit = limit;
+        plan
+    }
+
+    /// Adds the columns of the session's temporary tables that a query uses to the context.
+    async fn read_temporary_tables(&mut self, sql: &[u8]) -> Result<(), CommandError> {
+        if self.held.values().all(|held| held.pin.is_none()) {
+            return Ok(());
+        }
+        let mut schema = Schema::default();
+        for (part, table) in self.database.planner.unknown_tables(sql, &self.context) {
+            let mut held = self.acquire(self.database.primary(&part.source)?).await?;
+            let rows = held.backend.rows(&part.sql).await;
+            for row in self.keep_after(held, rows).await? {
+                // The columns are Field, Type, Collation, Null, Key, Default and Extra.
+                let values = [0, 1, 2, 3, 4, 6].map(|at| row.get(at).and_then(Option::as_deref));
+                schema.add("", &[&[Some(table.as_bytes())], &values[..]].concat());
+            }
+            self.context.temporary = Some(Arc::new(schema.clone()));
+        }
+        Ok(())
+    }
+
+    /// Replaces uncorrelated subqueries with their values. Returns the response if the shards could
+    /// then answer the statement.
+    async fn substitute_subqueries(
+        &mut self,
+        statement: &mut Logical,
+        format: Format,
+    ) -> Result<Option<(Ending, Done)>, CommandError> {
+        let mut unsuitable: Vec<Written> = Vec::new();
+        for _ in 0..SUBQUERIES_MAX {
+            let all = self.database.planner.subqueries(
+                &statement.sql,
+                &statement.values(),
+                &self.context,
+            )?;
+            let Some(subquery) = all.into_iter().find(|it| !unsuitable.contains(&it.query)) else {
+                break;
+            };
+            let Some(written) = self.evaluate_subquery(&subquery, statement).await? else {
+                unsuitable.push(subquery.query);
+                continue;
+            };
+            *statement = statement.derived(&written);
+            let plan =
+                self.database
+                    .planner
+                    .plan(&statement.sql, &statement.values(), &self.context);
+            let parameters = (format == Format::Binary).then_some(&statement.parameters[..]);
+            if let Ok(response) = self.attempt(plan, &statement.sql, parameters).await? {
+                return Ok(Some(response));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Runs a subquery, and returns its statement with the value in its place if that is possible.
+    async fn evaluate_subquery(
+        &mut self,
+        subquery: &Subquery,
+        statement: &Logical,
+    ) -> Result<Option<Written>, CommandError> {
+        let query = statement.derived(&subquery.query);
+        let (plan, previous) = (self.plan_inner(&query), self.collect());
+        let outcome = self
+            .attempt(plan, &query.sql, Some(&query.parameters))
+            .await;
+        let cursor = self.collected(previous).await;
+        self.forget_notes();
+        if outcome?.is_err() {
+            return Ok(None);
+        }
+        let (mut cursor, mut rows) = (cursor?, Vec::new());
+        let literals = RowLiterals::new(&cursor.columns);
+        while rows.len() <= Subquery::ROWS_MAX
+            && let Some(row) = cursor.next().await?
+        {
+            rows.push(literals.of_scalars(&row)?);
+        }
+        Ok(subquery.substitute(&literals.columns, &rows))
+    }
+
+    /// Runs a query on temporary tables. If its plan proves unsuitable, tries one that has no
+    /// subquery fragments and the current schema.
+    async fn run_on_copies(
+        &mut self,
+        statement: &Logical,
+        format: Format,
+        rejection: ServerError,
+    ) -> Result<(Ending, Done), CommandError> {
+        let mut failed: Option<(Federation, ServerError)> = None;
+        // The separate connection would wait for the session's own table locks.
+        for uses_subqueries in [!self.has_table_locks(), false] {
+            let Some(federation) = self.federation(statement, uses_subqueries)? else {
+                break;
+            };
+            if failed
+                .as_ref()
+                .is_some_and(|(before, _)| *before == federation)
+            {
+                break;
+            }
+            match self.run_federation(&federation, statement, format).await {
+                Ok(response) => return Ok(response),
+                Err(Failure::Final(error)) => return Err(error),
+                Err(Failure::Plan(error)) => failed = Some((federation, error)),
+            }
+            self.cluster
+                .read_schemas(&self.database.primaries, self.core)
+                .await;
+        }
+        Err(failed.map_or(rejection, |(_, error)| error).into())
+    }
+
+    async fn run_federation(
+        &mut self,
+        federation: &Federation,
+        statement: &Logical,
+        format: Format,
+    ) -> Result<(Ending, Done), Failure> {
+        self.cluster.counters.federations.fetch_add(1, Relaxed);
+        self.acquire_fragment_sources(federation, statement).await?;
+        let source = self.database.primary(&federation.query.source)?;
+        let backend = self
+            .cluster
+            .scratch
+            .take(source, self.core, self.kind, &self.variables)
+            .await;
+        let backend = backend.map_err(|error| error.to_client())?;
+        // `KILL QUERY` must also reach this connection.
+        let place = (source, backend.id);
+        self.visible.activity().backends.push(place);
+        let outcome = self
+            .run_with(
+                Box::new(Scratch::new(backend, self.cluster.settings.budget)),
+                federation,
+                statement,
+                format,
+            )
+            .await;
+        let mut activity = self.visible.activity();
+        activity.backends.retain(|other| *other != place);
+        let (response, backend) = outcome?;
+        if let Some(backend) = backend.filter(|_| !activity.is_interrupted) {
+            self.cluster.scratch.give(backend);
+        }
+        Ok(response)
+    }
+
+    /// Acquires the connections for all fragments, in data source order and before the connection
+    /// for the temporary tables.
+    async fn acquire_fragment_sources(
+        &mut self,
+        federation: &Federation,
+        statement: &Logical,
+    ) -> Result<(), CommandError> {
+        let mut sources = Vec::new();
+        for fragment in &federation.fragments {
+            match &fragment.rows {
+                FragmentRows::Subquery(query) | FragmentRows::Table { query, .. } => {
+                    // With its join keys, a fragment may satisfy an auditor that rejects it now.
+                    if let Ok(Plan {
+                        action: Action::Run { parts, .. },
+                        access,
+                        ..
+                    }) = self.plan_inner(&statement.derived(query))
+                    {
+                        sources.extend(self.sources(&parts, access)?);
+                    }
+                }
+                FragmentRows::Catalog(read) => sources.extend(
+                    self.catalog_parts(read)?
+                        .into_iter()
+                        .map(|(_, _, source, _)| source),
+                ),
+            }
+        }
+        let lanes = self.lanes(&sources).await?;
+        self.put_back(lanes);
+        Ok(())
+    }
+
+    /// Fills the temporary tables and runs the query. Returns the connection if it can be reused.
+    async fn run_with(
+        &mut self,
+        mut scratch: Box<Scratch>,
+        federation: &Federation,
+        statement: &Logical,
+        format: Format,
+    ) -> Result<((Ending, Done), Option<Backend>), Failure> {
+        let described = federation
+            .describe
+            .as_ref()
+            .filter(|_| !self.has_table_locks());
+        let names = match described {
+            Some(sql) => {
+                scratch
+                    .backend
+                    .prepare(sql)
+                    .await
+                    .map_err(|error| error.to_client())?
+                    .columns
+            }
+            None => Vec::new(),
+        };
+        scratch
+            .create_tables(federation, &statement.parameters)
+            .await
+            .map_err(|error| Failure::Plan(error.to_client()))?;
+        let mut scratch = self.load_fragments(scratch, federation, statement).await?;
+        self.forget_notes();
+        let parameters = (format == Format::Binary).then_some(&statement.parameters[..]);
+        let started = async {
+            scratch
+                .restore_settings(self.cluster.dialect.is_mariadb)
+                .await?;
+            send(&mut scratch.backend, &federation.query, parameters).await?;
+            scratch.backend.answer().await
+        };
+        let first = tokio::select! {
+            first = started => first.map_err(|error| error.to_client())?,
+            () = self.client.packets.closed() => {
+                let _ = self.cluster.clone().kill_query(scratch.backend.source, scratch.backend.id).await;
+                return Err(std::io::Error::from(std::io::ErrorKind::ConnectionAborted).into());
+            }
+        };
+        let first = match first {
+            ResponseStart::Columns(columns) => {
+                ResponseStart::Columns(scratch::with_real_names(columns, &names, federation))
+            }
+            other => other,
+        };
+        let (ending, done) = match relay(&mut self.client, &mut scratch.backend, first).await {
+            Ok(response) => response,
+            Err(Interruption::Client(error)) => return Err(error.into()),
+            Err(Interruption::Backend(error) | Interruption::Silence(error)) => {
+                return Err(error.to_client().into());
+            }
+        };
+        let finished = async {
+            self.context.found_rows = found_rows(
+                federation.found_rows,
+                self.client.rows,
+                Some(&mut scratch.backend),
+            )
+            .await;
+            if done.warnings > 0 {
+                let rows = scratch.backend.rows(b"SHOW WARNINGS").await?;
+                self.add_notes(rows);
+            }
+            if federation.sets_variables {
+                scratch.backend.changed.clear();
+                self.learn_from(&mut scratch.backend, &statement.sql)
+                    .await?;
+            }
+            Ok::<_, BackendError>(())
+        };
+        finished.await.map_err(|error| error.to_client())?;
+        Ok(((ending, done), scratch.drop_tables(federation).await))
+    }
+}

@@ -1,0 +1,438 @@
+//! The connection that holds the temporary tables of a federated query.
+
+use bytes::Bytes;
+use diwan_mysql::{Kind, Malformed, Parameter, ServerError, read_binary_row};
+use diwan_sharding::{Column, Federation, FragmentRows, Part, Value};
+
+use super::Failure;
+use crate::Budget;
+use crate::backend::{Backend, BackendError, ResponseStart, Row};
+use crate::session::parameters::{UNSIGNED, value_of};
+use crate::session::statement::send;
+
+/// Size at which an INSERT is sent, in bytes.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// Limits on the join keys of one fragment. With more keys, the whole table is read.
+const KEYS_MAX: usize = 100_000;
+const KEYS_BYTES_MAX: usize = 4 << 20;
+
+/// Size of the temporary tables above which the connection is closed afterwards, in bytes. MySQL
+/// frees their disk space only then.
+const REUSE_BYTES_MAX: u64 = 32 << 20;
+
+const BINARY_COLLATION: u16 = 63;
+const BIT: u8 = 16;
+const JSON: u8 = 245;
+const DECIMAL: u8 = 246;
+
+/// The column flags that describe keys and defaults: PRI_KEY, UNIQUE_KEY, MULTIPLE_KEY and
+/// AUTO_INCREMENT.
+const KEY_FLAGS: u16 = 2 | 4 | 8 | 512;
+
+/// Settings for the whole query. Temporary tables need a writable transaction, and `CREATE ..
+/// SELECT` must neither lock rows nor wait indefinitely behind DDL that waits for the session.
+const PREPARE: [&str; 2] = [
+    "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE",
+    "SET lock_wait_timeout = 30, @diwan_mode = @@sql_mode, @diwan_client = @@character_set_client, \
+     @diwan_results = @@character_set_results, @diwan_collation = @@collation_connection",
+];
+
+/// Settings that need a privilege or exist only in MySQL, and whose errors are ignored.
+const OPTIONAL: [&str; 2] = ["SET sql_log_bin = 0", "SET sql_require_primary_key = 0"];
+
+/// Settings for loading, under which every stored value is valid.
+const LOAD: &str = "SET NAMES utf8mb4, sql_mode = 'ALLOW_INVALID_DATES'";
+
+const RESTORE: &str = "SET character_set_client = @diwan_client, character_set_results = @diwan_results, \
+    collation_connection = @diwan_collation, sql_mode = ";
+
+/// Appends a string literal that has the same meaning in every character set and SQL mode.
+fn write_string(text: &[u8], is_binary: bool, out: &mut Vec<u8>) {
+    let is_plain = |byte: &u8| (b' '..=b'~').contains(byte) && !b"'\\".contains(byte);
+    if !is_binary && !text.is_empty() && text.iter().all(is_plain) {
+        out.push(b'\'');
+        out.extend_from_slice(text);
+    } else {
+        out.extend_from_slice(if is_binary {
+            b"_binary x'"
+        } else {
+            b"_utf8mb4 x'"
+        });
+        out.extend_from_slice(hex::encode(text).as_bytes());
+    }
+    out.push(b'\'');
+}
+
+/// Conversion of binary rows to SQL literals.
+#[derive(Default)]
+pub(super) struct RowLiterals {
+    pub(super) columns: Vec<Column>,
+    types: Vec<(u8, bool)>,
+}
+
+impl RowLiterals {
+    pub(super) fn new(definitions: &[impl AsRef<[u8]>]) -> Self {
+        let columns = definitions
+            .iter()
+            .map(|it| Column::read(it.as_ref(), false).unwrap_or_default());
+        let columns: Vec<Column> = columns.collect();
+        let types = columns
+            .iter()
+            .map(|column| (column.kind, column.flags & UNSIGNED != 0))
+            .collect();
+        Self { columns, types }
+    }
+
+    fn write_value(column: &Column, value: &Parameter, out: &mut Vec<u8>) {
+        match value_of(value) {
+            Value::Null => out.extend_from_slice(b"NULL"),
+            Value::Integer(number) => out.extend_from_slice(number.to_string().as_bytes()),
+            Value::Double(number) => out.extend_from_slice(format!("{number:e}").as_bytes()),
+            Value::Text(digits) if column.kind == DECIMAL => out.extend(digits),
+            Value::Text(text) => {
+                let is_binary = column.collation == BINARY_COLLATION
+                    && Kind::is_text(column.kind)
+                    && column.kind != JSON;
+                write_string(&text, is_binary, out);
+            }
+        }
+    }
+
+    /// Appends the values of a row, separated by commas.
+    fn write(&self, row: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
+        for (at, (column, value)) in self
+            .columns
+            .iter()
+            .zip(read_binary_row(row, &self.types)?)
+            .enumerate()
+        {
+            if at > 0 {
+                out.push(b',');
+            }
+            Self::write_value(column, &value, out);
+        }
+        Ok(())
+    }
+
+    /// Returns the literals of a row's numbers and times. Other values yield an empty string.
+    pub(super) fn of_scalars(&self, row: &[u8]) -> Result<Vec<String>, Malformed> {
+        let literal = |(column, value): (&Column, Parameter)| {
+            let mut out = Vec::new();
+            if !Kind::is_text(column.kind) || column.kind == DECIMAL || value.value.is_none() {
+                Self::write_value(column, &value, &mut out);
+            }
+            String::from_utf8_lossy(&out).into_owned()
+        };
+        Ok(self
+            .columns
+            .iter()
+            .zip(read_binary_row(row, &self.types)?)
+            .map(literal)
+            .collect())
+    }
+}
+
+/// A connection with temporary tables, and the state of the one that is being filled.
+pub(crate) struct Scratch {
+    pub(super) backend: Backend,
+    budget: Budget,
+    /// The rows and bytes of all tables so far.
+    used: Budget,
+    /// Number of rows that have not been added to the metrics.
+    new_rows: u64,
+    /// The start of an INSERT into the current table.
+    insert: String,
+    is_subquery: bool,
+    literals: RowLiterals,
+    batch: Vec<u8>,
+    /// Whether the response to the previous INSERT is outstanding.
+    is_inserting: bool,
+    /// The first failure. Later rows are discarded, so that the shards' connections stay usable.
+    failure: Option<Failure>,
+}
+
+impl Scratch {
+    pub(super) fn new(backend: Backend, budget: Budget) -> Self {
+        Self {
+            backend,
+            budget,
+            used: Budget { rows: 0, bytes: 0 },
+            new_rows: 0,
+            insert: String::new(),
+            is_subquery: false,
+            literals: RowLiterals::default(),
+            batch: Vec::new(),
+            is_inserting: false,
+            failure: None,
+        }
+    }
+
+    /// Creates the empty tables, and leaves the connection with the settings for loading.
+    pub(super) async fn create_tables(
+        &mut self,
+        federation: &Federation,
+        parameters: &[Parameter],
+    ) -> Result<(), BackendError> {
+        self.backend.control(&PREPARE).await?;
+        if let Err(error @ BackendError::Lost { .. }) = self.backend.control(&OPTIONAL).await {
+            return Err(error);
+        }
+        let mut own = vec![LOAD.as_bytes()];
+        for fragment in &federation.fragments {
+            let FragmentRows::Subquery(_) = fragment.rows else {
+                own.push(&fragment.create.sql);
+                continue;
+            };
+            let part = Part {
+                source: federation.query.source.clone(),
+                sql: fragment.create.sql.clone(),
+                parameters: fragment.create.parameters.clone(),
+            };
+            send(
+                &mut self.backend,
+                &part,
+                (!part.parameters.is_empty()).then_some(parameters),
+            )
+            .await?;
+            self.backend.finish().await?;
+        }
+        self.backend.control(&own).await
+    }
+
+    /// Restores the session's settings for the query.
+    pub(super) async fn restore_settings(&mut self, is_mariadb: bool) -> Result<(), BackendError> {
+        // MySQL allows ungrouped columns that depend on a grouped primary key. The copies have no
+        // such keys, and preparing the query on the real tables has already applied this rule.
+        let mode = if is_mariadb {
+            "@diwan_mode"
+        } else {
+            "REPLACE(@diwan_mode, 'ONLY_FULL_GROUP_BY', '')"
+        };
+        self.backend.control(&[format!("{RESTORE}{mode}")]).await
+    }
+
+    /// Drops the tables, and returns the connection if another query may use it.
+    pub(super) async fn drop_tables(mut self, federation: &Federation) -> Option<Backend> {
+        if self.used.bytes > REUSE_BYTES_MAX {
+            return None;
+        }
+        let tables = federation
+            .fragments
+            .iter()
+            .map(|fragment| format!("DROP TEMPORARY TABLE {}", fragment.table));
+        let all: Vec<String> = tables
+            .chain(["SET sql_mode = @diwan_mode".to_owned()])
+            .collect();
+        self.backend.control(&all).await.ok()?;
+        // The next query has other columns under the same table names.
+        self.backend.close_statements();
+        Some(self.backend)
+    }
+
+    /// Directs the following rows to a table.
+    pub(super) fn begin_table(&mut self, table: &str, is_subquery: bool) {
+        (self.insert, self.is_subquery) = (format!("INSERT INTO {table} VALUES "), is_subquery);
+    }
+
+    /// Sets the column definitions of the following rows.
+    pub(crate) fn expect(&mut self, definitions: &[impl AsRef<[u8]>]) {
+        self.literals = RowLiterals::new(definitions);
+        // Servers encode the result of an expression on BIT values in different ways.
+        if self.is_subquery
+            && self
+                .literals
+                .columns
+                .iter()
+                .any(|column| column.kind == BIT)
+        {
+            self.failure = Some(Failure::Plan(ServerError::new(
+                1235,
+                b"42000",
+                "a subquery returns a BIT value",
+            )));
+        }
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failure.is_some()
+    }
+
+    pub(super) fn rows_left(&self) -> u64 {
+        self.budget.rows.saturating_sub(self.used.rows)
+    }
+
+    pub(super) fn is_over_budget(&self) -> bool {
+        self.used.rows > self.budget.rows || self.used.bytes > self.budget.bytes
+    }
+
+    pub(super) fn take_new_rows(&mut self) -> u64 {
+        std::mem::take(&mut self.new_rows)
+    }
+
+    /// Inserts a binary row, and returns whether a batch was sent.
+    pub(crate) async fn push(&mut self, row: &[u8]) -> bool {
+        self.used.rows += 1;
+        self.used.bytes += row.len() as u64;
+        if self.is_over_budget() && self.failure.is_none() {
+            let Budget { rows, bytes } = self.budget;
+            let text = format!(
+                "the query needs to copy more than {rows} rows or {bytes} bytes from the shards to one server. \
+                 Add conditions, join on the shard keys, or raise federation-max-rows and federation-max-bytes"
+            );
+            self.failure = Some(ServerError::new(1104, b"42000", text).into());
+        }
+        self.add(|literals, out| literals.write(row, out)).await
+    }
+
+    /// Inserts a row of UTF-8 text. Such rows describe the schema and do not count for the budget.
+    pub(super) async fn push_texts(&mut self, row: &[Option<Vec<u8>>]) {
+        let write = |_: &RowLiterals, out: &mut Vec<u8>| {
+            for value in row {
+                match value {
+                    Some(text) => write_string(text, std::str::from_utf8(text).is_err(), out),
+                    None => out.extend_from_slice(b"NULL"),
+                }
+                out.push(b',');
+            }
+            out.pop();
+            Ok(())
+        };
+        self.add(write).await;
+    }
+
+    async fn add(
+        &mut self,
+        write: impl FnOnce(&RowLiterals, &mut Vec<u8>) -> Result<(), Malformed>,
+    ) -> bool {
+        if self.failure.is_some() {
+            return false;
+        }
+        let start = if self.batch.is_empty() {
+            self.insert.as_bytes()
+        } else {
+            b","
+        };
+        self.batch.extend_from_slice(start);
+        self.batch.push(b'(');
+        self.failure = write(&self.literals, &mut self.batch)
+            .err()
+            .map(Failure::from);
+        self.batch.push(b')');
+        self.new_rows += 1;
+        let is_full = self.batch.len() >= BATCH_BYTES && self.failure.is_none();
+        if is_full {
+            self.failure = Box::pin(self.flush()).await.err();
+        }
+        is_full
+    }
+
+    /// Sends the current batch after the previous one has finished. The server then inserts it
+    /// while the proxy reads further rows.
+    async fn flush(&mut self) -> Result<(), Failure> {
+        if std::mem::take(&mut self.is_inserting) {
+            match self.backend.finish().await {
+                Ok(done) if done.warnings == 0 => {}
+                // The columns of the shards differ from those of the temporary table.
+                Ok(_) => {
+                    return Err(Failure::Plan(ServerError::new(
+                        1265,
+                        b"01000",
+                        "a value changed when it was copied into a temporary table; verify that all shards have the same definition",
+                    )));
+                }
+                Err(BackendError::Server(error)) if [1048, 1136].contains(&error.number) => {
+                    return Err(Failure::Plan(error));
+                }
+                Err(error) => return Err(error.to_client().into()),
+            }
+        }
+        if !self.batch.is_empty() {
+            self.backend
+                .send_query(&self.batch)
+                .await
+                .map_err(|error| error.to_client())?;
+            self.batch.clear();
+            self.is_inserting = true;
+        }
+        Ok(())
+    }
+
+    /// Waits until all rows are in their table.
+    pub(super) async fn finish_rows(&mut self) -> Result<(), Failure> {
+        if let Some(failure) = self.failure.take() {
+            return Err(failure);
+        }
+        self.flush().await?;
+        self.flush().await
+    }
+
+    /// Returns the values of a query as literals, or `None` if there are too many.
+    pub(super) async fn literals(
+        &mut self,
+        query: &str,
+    ) -> Result<Option<Vec<String>>, BackendError> {
+        let sql = format!("{query} LIMIT {}", KEYS_MAX + 1).into_bytes();
+        let statement = self.backend.prepare(&sql).await?;
+        self.backend
+            .send(&diwan_mysql::Execute::write(statement.id, &[]))
+            .await?;
+        let ResponseStart::Columns(definitions) = self.backend.answer().await? else {
+            return Ok(None);
+        };
+        let (literals, mut values, mut bytes) =
+            (RowLiterals::new(&definitions), Some(Vec::new()), 0);
+        while let Row::Row(row) = self.backend.row().await? {
+            let mut literal = Vec::new();
+            bytes += row.len();
+            values.take_if(|values| {
+                values.len() == KEYS_MAX
+                    || bytes > KEYS_BYTES_MAX
+                    || literals.write(&row, &mut literal).is_err()
+            });
+            values
+                .iter_mut()
+                .for_each(|values| values.push(String::from_utf8_lossy(&literal).into_owned()));
+        }
+        Ok(values)
+    }
+}
+
+/// Replaces the names of temporary tables in the definitions of a result. `described` holds the
+/// definitions of the same query on real tables, or nothing.
+pub(super) fn with_real_names(
+    definitions: Vec<Bytes>,
+    described: &[Bytes],
+    federation: &Federation,
+) -> Vec<Bytes> {
+    let described = if described.len() == definitions.len() {
+        described
+    } else {
+        &[]
+    };
+    let renamed = |(at, definition): (usize, Bytes)| {
+        let Some(mut column) = Column::read(&definition, false) else {
+            return definition;
+        };
+        if let Some(real) = described.get(at).and_then(|real| Column::read(real, false)) {
+            let flags = column.flags & !KEY_FLAGS | real.flags & KEY_FLAGS;
+            column = Column {
+                kind: column.kind,
+                collation: column.collation,
+                length: column.length,
+                decimals: column.decimals,
+                flags,
+                ..real
+            };
+        } else if let Some(fragment) = federation
+            .fragments
+            .iter()
+            .find(|it| it.table.as_bytes() == column.original_table)
+        {
+            column.original_table = fragment.origin.clone().into_bytes();
+            column.flags &= !KEY_FLAGS;
+        }
+        column.write().into()
+    };
+    definitions.into_iter().enumerate().map(renamed).collect()
+}

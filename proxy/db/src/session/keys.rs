@@ -1,0 +1,84 @@
+//! The key that an OK packet reports, and the session's value of `LAST_INSERT_ID()`.
+
+use diwan_mysql::{Done, read_text_row};
+use diwan_sharding::{Access, LastId, Plan};
+
+use super::{CommandError, Session};
+
+/// Returns the distinct data sources.
+fn distinct(sources: &[usize]) -> Vec<usize> {
+    let mut sources = sources.to_vec();
+    sources.sort_unstable();
+    sources.dedup();
+    sources
+}
+
+impl Session {
+    /// Gives the connections of a statement the session's value, instead of another session's.
+    pub(super) async fn share_last_id(&mut self, sources: &[usize]) -> Result<(), CommandError> {
+        let sql = format!("SET last_insert_id = {}", self.context.last_insert_id);
+        for source in distinct(sources) {
+            let mut held = self.acquire(source).await?;
+            let outcome = held.backend.control(&[&sql]).await;
+            self.keep_after(held, outcome).await?;
+        }
+        Ok(())
+    }
+
+    /// Applies the effect of a successful statement to the session's value and to its response.
+    pub(super) async fn settle_keys(
+        &mut self,
+        plan: &Plan,
+        sources: &[usize],
+        done: &mut Done,
+    ) -> Result<(), CommandError> {
+        if let Some(key) = self.first_stored_key(plan, done).await? {
+            (done.insert_id, self.context.last_insert_id) = (key, key);
+            return Ok(());
+        }
+        match plan.last_id {
+            LastId::Explicit(key) => done.insert_id = key,
+            LastId::Reported if done.insert_id != 0 => self.context.last_insert_id = done.insert_id,
+            LastId::Unchanged | LastId::Reported => {}
+            LastId::OnServer => {
+                let before = self.context.last_insert_id;
+                for source in distinct(sources) {
+                    let mut held = self.acquire(source).await?;
+                    let value = held.backend.number(b"SELECT LAST_INSERT_ID()").await;
+                    if let Some(value) = self
+                        .keep_after(held, value)
+                        .await?
+                        .filter(|value| *value != before)
+                    {
+                        self.context.last_insert_id = value;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the first key that the proxy generated for a row that was inserted.
+    async fn first_stored_key(
+        &mut self,
+        plan: &Plan,
+        done: &Done,
+    ) -> Result<Option<u64>, CommandError> {
+        if plan.key_probes.is_empty() || plan.generated_key == Some(done.insert_id) {
+            return Ok(plan.generated_key);
+        }
+        let sources = self.sources(&plan.key_probes, Access::Write)?;
+        let responses = self.read_all(&plan.key_probes, &sources, None).await?;
+        let key = |row: &bytes::Bytes| {
+            std::str::from_utf8((*read_text_row(row).ok()?.first()?)?)
+                .ok()?
+                .parse()
+                .ok()
+        };
+        Ok(responses
+            .iter()
+            .flat_map(|response| &response.rows)
+            .filter_map(key)
+            .min())
+    }
+}

@@ -1,0 +1,400 @@
+//! Execution of a statement that changes rows in several shards or copies.
+
+use bytes::Bytes;
+use diwan_mysql::{Done, Parameter, ServerError};
+use diwan_sharding::{Merge, Part};
+
+use super::client::Ending;
+use super::merge::{Lane, ROWS_BYTES_MAX, add};
+use super::statement::send;
+use super::{CommandError, Session};
+use crate::backend::{Backend, BackendError, ResponseStart, Row};
+
+/// Name of the savepoint used to roll back a single statement.
+const SAVEPOINT: &str = "diwan_statement";
+
+/// The complete response to one part of a statement.
+#[derive(Default)]
+pub(super) struct Response {
+    columns: Vec<Bytes>,
+    pub(super) rows: Vec<Bytes>,
+    pub(super) done: Done,
+}
+
+/// The outcome of each part, or `None` if it has not run.
+pub(super) type Outcomes = Vec<Option<Result<Response, BackendError>>>;
+
+/// Reads a response. `bytes` counts the rows that the whole statement holds in memory.
+async fn receive(backend: &mut Backend, bytes: &mut usize) -> Result<Response, BackendError> {
+    let mut response = Response::default();
+    match backend.answer().await? {
+        ResponseStart::Done(done) => response.done = done,
+        ResponseStart::File(_) => {
+            response.done = {
+                backend.send_on(&[]).await?;
+                backend.finish().await?
+            }
+        }
+        ResponseStart::Columns(columns) => {
+            response.columns = columns;
+            response.done = loop {
+                match backend.row().await? {
+                    Row::End(done) => break done,
+                    Row::Row(row) => {
+                        *bytes += row.len();
+                        response
+                            .rows
+                            .extend((*bytes <= ROWS_BYTES_MAX).then_some(row));
+                    }
+                }
+            };
+        }
+    }
+    if *bytes > ROWS_BYTES_MAX {
+        let text = format!(
+            "the rows of RETURNING exceed {ROWS_BYTES_MAX} bytes; change fewer rows at a time"
+        );
+        return Err(ServerError::new(1038, b"HY001", text).into());
+    }
+    Ok(response)
+}
+
+/// Runs the parts of the lanes, which work in parallel. Unless `continues` is set, no further part
+/// starts after one has failed.
+pub(super) async fn run_lanes(
+    lanes: &mut [Lane],
+    parts: &[Part],
+    parameters: Option<&[Parameter]>,
+    continues: bool,
+    outcomes: &mut Outcomes,
+) {
+    outcomes.resize_with(parts.len(), || None);
+    let (mut bytes, mut has_failed) = (0, false);
+    while (continues || !has_failed) && lanes.iter().any(|lane| !lane.parts.is_empty()) {
+        let mut sent = Vec::new();
+        for (at, lane) in lanes.iter_mut().enumerate() {
+            if let Some(part) = lane.parts.pop_front() {
+                sent.push((
+                    at,
+                    part,
+                    send(&mut lane.held.backend, &parts[part], parameters).await,
+                ));
+            }
+        }
+        for (at, part, sent) in sent {
+            let outcome = match sent {
+                Ok(()) => receive(&mut lanes[at].held.backend, &mut bytes).await,
+                Err(error) => Err(error),
+            };
+            has_failed |= outcome.is_err();
+            // A statement that was killed or lost its connection must not continue there.
+            if outcome
+                .as_ref()
+                .is_err_and(|error| error.number().is_none_or(|number| number == 1317))
+            {
+                lanes[at].parts.clear();
+            }
+            outcomes[part] = Some(outcome);
+        }
+    }
+}
+
+/// Returns the responses in the order of their parts, or the most severe error.
+pub(super) fn responses(outcomes: Outcomes) -> Result<Vec<Response>, BackendError> {
+    let (mut responses, mut failed) = (Vec::new(), None);
+    for outcome in outcomes.into_iter().flatten() {
+        match outcome {
+            Ok(response) => responses.push(response),
+            Err(error) => worst(&mut failed, error),
+        }
+    }
+    failed.map_or(Ok(responses), Err)
+}
+
+/// Runs an internal statement on all lanes, and returns the first error.
+async fn control_all(lanes: &mut [Lane], sql: &str) -> Result<(), BackendError> {
+    let mut outcome = Ok(());
+    for lane in lanes {
+        outcome = outcome.and(lane.held.backend.control(&[sql]).await);
+    }
+    outcome
+}
+
+impl Session {
+    /// Runs queries with few rows and returns their responses.
+    pub(super) async fn read_all(
+        &mut self,
+        parts: &[Part],
+        sources: &[usize],
+        parameters: Option<&[Parameter]>,
+    ) -> Result<Vec<Response>, CommandError> {
+        let (mut lanes, mut outcomes) = (self.lanes(sources).await?, Outcomes::new());
+        run_lanes(&mut lanes, parts, parameters, false, &mut outcomes).await;
+        self.put_back(lanes);
+        match responses(outcomes) {
+            Ok(responses) => Ok(responses),
+            Err(error) => Err(self.fail(error).await),
+        }
+    }
+
+    /// Runs the parts of a statement so that all of them take effect, or none.
+    pub(super) async fn run_all(
+        &mut self,
+        parts: &[Part],
+        sources: &[usize],
+        merge: &Merge,
+        parameters: Option<&[Parameter]>,
+    ) -> Result<(Ending, Done), CommandError> {
+        let mut lanes = self.lanes(sources).await?;
+        let outcome = self
+            .run_atomically(&mut lanes, parts, merge, parameters)
+            .await;
+        self.put_back(lanes);
+        let responses = match outcome {
+            Ok(responses) => responses,
+            Err(error) => return Err(self.fail(error).await),
+        };
+        let mut ending = Ending::Ok;
+        if let Some(first) = responses.first().filter(|first| !first.columns.is_empty()) {
+            self.client.columns(&first.columns).await?;
+            for row in responses.iter().flat_map(|response| &response.rows) {
+                self.client.row(row).await?;
+            }
+            ending = Ending::Rows;
+        }
+        Ok((
+            ending,
+            sum(responses.into_iter().map(|response| response.done), merge),
+        ))
+    }
+
+    async fn run_atomically(
+        &mut self,
+        lanes: &mut [Lane],
+        parts: &[Part],
+        merge: &Merge,
+        parameters: Option<&[Parameter]>,
+    ) -> Result<Vec<Response>, BackendError> {
+        // A single database rolls back the whole statement if it fails. Savepoints give the same
+        // atomicity across parts. If creating one fails, nothing has run yet, and rolling back
+        // could reach an earlier statement's savepoint of the same name.
+        let has_savepoint = lanes.iter().all(|lane| lane.held.branch.is_some());
+        if has_savepoint {
+            control_all(lanes, &format!("SAVEPOINT {SAVEPOINT}")).await?;
+        }
+        let outcome = if let Merge::Copies { generates_keys } = merge {
+            self.run_copies(lanes, parts, *generates_keys, parameters)
+                .await
+        } else {
+            let mut outcomes = Outcomes::new();
+            run_lanes(lanes, parts, parameters, false, &mut outcomes).await;
+            responses(outcomes)
+        };
+        if outcome.is_err() && has_savepoint {
+            for lane in lanes {
+                // A partial statement must not be committed. Closing the connection prevents the
+                // transaction from committing.
+                if lane
+                    .held
+                    .backend
+                    .control(&[format!("ROLLBACK TO SAVEPOINT {SAVEPOINT}")])
+                    .await
+                    .is_err()
+                {
+                    lane.held.backend.close();
+                }
+            }
+        }
+        outcome
+    }
+
+    /// Changes all copies of a broadcast table at the time of the first one's server, and returns
+    /// the response of that copy.
+    async fn run_copies(
+        &mut self,
+        lanes: &mut [Lane],
+        parts: &[Part],
+        generates_keys: bool,
+        parameters: Option<&[Parameter]>,
+    ) -> Result<Vec<Response>, BackendError> {
+        let has_own_time = self
+            .variables
+            .system("timestamp")
+            .is_some_and(|value| value != b"DEFAULT");
+        if has_own_time {
+            return self
+                .run_first_then_others(lanes, parts, generates_keys, parameters)
+                .await;
+        }
+        let now = lanes[0]
+            .held
+            .backend
+            .rows(b"SELECT UNIX_TIMESTAMP(NOW(6))")
+            .await?;
+        let now = now
+            .into_iter()
+            .flatten()
+            .flatten()
+            .next()
+            .unwrap_or_default();
+        let outcome = match control_all(
+            lanes,
+            &format!("SET timestamp = {}", String::from_utf8_lossy(&now)),
+        )
+        .await
+        {
+            Ok(()) => {
+                self.run_first_then_others(lanes, parts, generates_keys, parameters)
+                    .await
+            }
+            Err(error) => Err(error),
+        };
+        for lane in lanes {
+            if lane
+                .held
+                .backend
+                .control(&["SET timestamp = DEFAULT"])
+                .await
+                .is_err()
+            {
+                lane.held.backend.close();
+            }
+            lane.held.backend.changed.clear();
+        }
+        outcome
+    }
+
+    /// Changes the first copy before the others, so that concurrent statements take effect in the
+    /// same order everywhere.
+    async fn run_first_then_others(
+        &mut self,
+        lanes: &mut [Lane],
+        parts: &[Part],
+        generates_keys: bool,
+        parameters: Option<&[Parameter]>,
+    ) -> Result<Vec<Response>, BackendError> {
+        let ((first, others), mut outcomes) = (lanes.split_at_mut(1), Outcomes::new());
+        run_lanes(first, parts, parameters, false, &mut outcomes).await;
+        let (response, backend) = (responses(outcomes)?, &mut first[0].held.backend);
+        if response.iter().any(|response| response.done.warnings > 0) {
+            let rows = backend.rows(b"SHOW WARNINGS").await?;
+            self.add_notes(rows);
+        }
+        let key = if generates_keys {
+            backend.number(b"SELECT LAST_INSERT_ID()").await?
+        } else {
+            None
+        };
+        let copied = async {
+            if let Some(key) = key {
+                control_all(others, &format!("SET insert_id = {key}")).await?;
+            }
+            let mut outcomes = Outcomes::new();
+            run_lanes(others, parts, parameters, false, &mut outcomes).await;
+            responses(outcomes)
+        };
+        match (copied.await, key) {
+            (Ok(_), Some(key)) => self.context.last_insert_id = key,
+            (Ok(_), None) => {}
+            (Err(error), _) => {
+                // An unused `insert_id` would apply to the next INSERT on its connection.
+                others
+                    .iter_mut()
+                    .filter(|_| key.is_some())
+                    .for_each(|lane| lane.held.backend.close());
+                return Err(error);
+            }
+        }
+        Ok(response)
+    }
+}
+
+/// Keeps the most severe error: a lost connection, then a deadlock rollback, then any other error.
+fn worst(known: &mut Option<BackendError>, error: BackendError) {
+    let weight = |error: &BackendError| match error {
+        BackendError::Lost { .. } => 3,
+        BackendError::Server(error) if error.number == 1213 => 2,
+        _ => 1,
+    };
+    if known
+        .as_ref()
+        .is_none_or(|known| weight(known) < weight(&error))
+    {
+        *known = Some(error);
+    }
+}
+
+pub(super) fn sum(answers: impl Iterator<Item = Done>, merge: &Merge) -> Done {
+    let mut total: Option<Done> = None;
+    for done in answers {
+        match &mut total {
+            None => total = Some(done),
+            Some(total) if *merge == Merge::Same => {
+                total.warnings = total.warnings.max(done.warnings);
+            }
+            Some(total) => {
+                total.affected_rows += done.affected_rows;
+                total.info = sum_info(&total.info, &done.info);
+                if total.insert_id == 0 {
+                    total.insert_id = done.insert_id;
+                }
+                add(total, &done);
+            }
+        }
+    }
+    total.unwrap_or_default()
+}
+
+/// Adds the numbers in two info strings such as `Rows matched: 1  Changed: 1  Warnings: 0`. Returns
+/// an empty string if their words differ.
+fn sum_info(one: &[u8], other: &[u8]) -> Vec<u8> {
+    let words = |info: &[u8]| -> Vec<String> {
+        let text = String::from_utf8_lossy(info).into_owned();
+        text.split(' ').map(str::to_owned).collect()
+    };
+    let (one, other) = (words(one), words(other));
+    if one.len() != other.len() {
+        return Vec::new();
+    }
+    let mut sum = Vec::with_capacity(one.len());
+    for (one, other) in one.iter().zip(&other) {
+        match (one.parse::<u64>(), other.parse::<u64>()) {
+            (Ok(one), Ok(other)) => sum.push((one + other).to_string()),
+            _ if one == other => sum.push(one.clone()),
+            _ => return Vec::new(),
+        }
+    }
+    sum.join(" ").into_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_without_rows_are_added_up() {
+        let done = |affected_rows, insert_id, info: &str| Done {
+            affected_rows,
+            insert_id,
+            warnings: 1,
+            info: info.as_bytes().to_vec(),
+            ..Done::default()
+        };
+        let all = || {
+            [
+                done(2, 0, "Rows matched: 2  Changed: 2  Warnings: 1"),
+                done(1, 7, "Rows matched: 3  Changed: 1  Warnings: 1"),
+            ]
+            .into_iter()
+        };
+        let total = sum(all(), &Merge::Sum);
+        assert_eq!(
+            (total.affected_rows, total.insert_id, total.warnings),
+            (3, 7, 2)
+        );
+        assert_eq!(total.info, b"Rows matched: 5  Changed: 3  Warnings: 2");
+        let same = sum(all(), &Merge::Same);
+        assert_eq!((same.affected_rows, same.warnings), (2, 1));
+        assert_eq!(sum_info(b"Records: 2", b""), b"");
+    }
+}

@@ -1,0 +1,429 @@
+//! Differential tests that run each query on a single database and through the proxy, in the text
+//! and the binary protocol. The results must match. `interop/check-sharding` runs these tests.
+
+mod random;
+mod results;
+
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::thread;
+
+use diwan_document::{Node, Value as Json, parse};
+use diwan_mysql::{Command, Kind, Parameter, ServerError, write_counted};
+use diwan_sharding::Format;
+
+use crate::sessions::number;
+use crate::support::{Client, QueryResult, Running, Server};
+use random::Random;
+use results::difference;
+
+/// The error of a statement that the proxy rejects.
+const UNSUPPORTED: u16 = 1235;
+
+fn string(text: &str) -> Parameter {
+    let mut value = Vec::new();
+    write_counted(&mut value, text.as_bytes());
+    Parameter {
+        kind: Kind::VAR_STRING,
+        is_unsigned: false,
+        value: Some(value),
+    }
+}
+
+fn run(
+    client: &mut Client,
+    sql: &str,
+    parameters: &[Parameter],
+    format: Format,
+) -> Result<QueryResult, ServerError> {
+    if format == Format::Text {
+        return client.query(sql);
+    }
+    let statement = client.prepare(sql)?.statement;
+    let result = client.execute(statement, parameters);
+    client.write_only(&[&[Command::STMT_CLOSE][..], &statement.to_le_bytes()].concat());
+    result
+}
+
+/// An unsharded database, and a proxy with the same tables in shards.
+struct Pair {
+    plain: Client,
+    proxied: Client,
+    _running: Running,
+}
+
+impl Pair {
+    /// Recreates the databases `NAME` and `NAME_SOURCE`. `rules` starts with `rules:`.
+    fn new(name: &str, sources: &[&str], rules: &str) -> Self {
+        static SERVER: OnceLock<Server> = OnceLock::new();
+        let server = SERVER.get_or_init(|| Server::with("--innodb-flush-log-at-trx-commit=0"));
+        let (mut root, address) = (server.client(""), server.address());
+        root.recreate(name);
+        let mut text = format!("databaseName: {name}\ndataSources:\n");
+        for source in sources {
+            root.recreate(&format!("{name}_{source}"));
+            text += &format!(
+                "  {source}: {{url: 'jdbc:mysql://{address}/{name}_{source}', username: root}}\n"
+            );
+        }
+        text += &format!("{rules}\nauthority: {{users: [{{user: root}}]}}\n");
+        let running = Running::with(&[address], name, |_| text.clone(), None);
+        let proxied = Client::connect(running.address, "root", "", name).unwrap();
+        Self {
+            plain: server.client(name),
+            proxied,
+            _running: running,
+        }
+    }
+}
+
+#[derive(Default)]
+struct Count {
+    equal: u32,
+    /// Number of statements that also fail on the single database.
+    failed: u32,
+    rejected: BTreeMap<String, u32>,
+    wrong: Vec<String>,
+}
+
+impl Count {
+    fn compare(
+        &mut self,
+        pair: &mut Pair,
+        sql: &str,
+        parameters: &[Parameter],
+        is_ordered: bool,
+        format: Format,
+    ) {
+        match [&mut pair.plain, &mut pair.proxied]
+            .map(|client| run(client, sql, parameters, format))
+        {
+            [Err(one), Err(other)] if one.number == other.number || other.number == UNSUPPORTED => {
+                self.failed += 1
+            }
+            [Ok(_), Err(error)] if error.number == UNSUPPORTED => self.reject(&error),
+            [Ok(wanted), Ok(found)] => match difference(&wanted, &found, is_ordered, format) {
+                None => self.equal += 1,
+                Some(what) => self.wrong.push(format!("{sql} ({format:?}): {what}")),
+            },
+            results => {
+                let [wanted, found] = results.map(|result| {
+                    result
+                        .map(|it| it.rows.len())
+                        .map_err(|error| error.to_string())
+                });
+                self.wrong
+                    .push(format!("{sql} ({format:?}): {found:?}, not {wanted:?}"));
+            }
+        }
+    }
+
+    /// Applies a change to both sides, unless the proxy rejects it.
+    fn change(&mut self, pair: &mut Pair, sql: &str) {
+        let outcome =
+            |client: &mut Client| client.query(sql).map(|result| result.done.affected_rows);
+        match outcome(&mut pair.proxied) {
+            Err(error) if error.number == UNSUPPORTED => self.reject(&error),
+            found => {
+                let [wanted, found] =
+                    [outcome(&mut pair.plain), found].map(|it| it.map_err(|error| error.number));
+                assert_eq!(found, wanted, "{sql}");
+            }
+        }
+    }
+
+    fn reject(&mut self, error: &ServerError) {
+        *self.rejected.entry(error.to_string()).or_default() += 1;
+    }
+
+    fn add(mut self, other: Self) -> Self {
+        self.equal += other.equal;
+        self.failed += other.failed;
+        self.wrong.extend(other.wrong);
+        for (reason, count) in other.rejected {
+            *self.rejected.entry(reason).or_default() += count;
+        }
+        self
+    }
+
+    /// Prints the statistics. Asserts that no result is wrong and less than 3% are rejected.
+    fn report(self, name: &str) {
+        let rejected: u32 = self.rejected.values().sum();
+        println!(
+            "{name}: {} results are equal, {rejected} are rejected, {} fail everywhere",
+            self.equal, self.failed
+        );
+        for (reason, count) in &self.rejected {
+            println!("  {count} {reason}");
+        }
+        assert!(
+            self.wrong.is_empty(),
+            "{} are wrong:\n{}",
+            self.wrong.len(),
+            self.wrong.join("\n")
+        );
+        assert!(
+            rejected * 100 < (self.equal + rejected) * 3,
+            "too many are rejected"
+        );
+    }
+}
+
+fn text(node: &Node) -> String {
+    match &node.value {
+        Json::Text(text) | Json::Number(text) => text.clone(),
+        _ => String::new(),
+    }
+}
+
+/// Runs ShardingSphere's test queries on its test tables.
+fn scenario(name: &str, rules: &str, tables: &str) {
+    let root = parse(rules, true).unwrap();
+    let Json::Map(storage) = &root.get("storage").unwrap().value else {
+        panic!("no storage");
+    };
+    let names: Vec<&str> = storage.iter().map(|entry| &*entry.key).collect();
+    let mut pair = Pair::new(name, &names, &rules[rules.find("rules:").unwrap()..]);
+    // Rows that need a hint to be routed are omitted on both sides.
+    let mut setup = Count::default();
+    tables.lines().for_each(|sql| setup.change(&mut pair, sql));
+    assert!(
+        setup.rejected.keys().all(|reason| reason.contains("hints")),
+        "{:?}",
+        setup.rejected
+    );
+    let mut count = Count::default();
+    for line in include_str!("../../../sharding/tests/data/query.jsonl").lines() {
+        let case = parse(line, false).unwrap();
+        if !case
+            .get("scenarios")
+            .unwrap()
+            .items()
+            .iter()
+            .any(|it| text(it) == name)
+        {
+            continue;
+        }
+        let is_ordered = case.get("ordered").unwrap().value == Json::Bool(true);
+        for run in case.get("runs").unwrap().items() {
+            let parameter = |node: &Node| match &node.value {
+                Json::Number(text) => number(text.parse().unwrap()),
+                _ => string(&text(node)),
+            };
+            let parameters: Vec<Parameter> = run.items().iter().map(parameter).collect();
+            for format in [Format::Binary]
+                .into_iter()
+                .chain(parameters.is_empty().then_some(Format::Text))
+            {
+                count.compare(
+                    &mut pair,
+                    &text(case.get("sql").unwrap()),
+                    &parameters,
+                    is_ordered,
+                    format,
+                );
+            }
+        }
+    }
+    count.report(name);
+}
+
+#[test]
+#[ignore = "needs a database server to compare with"]
+fn shardingspheres_queries_over_databases() {
+    scenario(
+        "db",
+        include_str!("../../../sharding/tests/data/db.yaml"),
+        include_str!("../../../sharding/tests/data/db.sql"),
+    );
+}
+
+#[test]
+#[ignore = "needs a database server to compare with"]
+fn shardingspheres_queries_over_tables() {
+    scenario(
+        "tbl",
+        include_str!("../../../sharding/tests/data/tbl.yaml"),
+        include_str!("../../../sharding/tests/data/tbl.sql"),
+    );
+}
+
+/// Each logical table has a hundred physical tables.
+#[test]
+#[ignore = "needs a database server to compare with"]
+fn shardingspheres_queries_over_databases_and_tables() {
+    scenario(
+        "dbtbl",
+        include_str!("../../../sharding/tests/data/dbtbl.yaml"),
+        include_str!("../../../sharding/tests/data/dbtbl.sql"),
+    );
+}
+
+const BANK: &str = "
+rules:
+- !SHARDING
+  tables:
+    account:
+      actualDataNodes: ds_${0..2}.account_${0..1}
+      databaseStrategy: {standard: {shardingColumn: id, shardingAlgorithmName: source}}
+      tableStrategy: {standard: {shardingColumn: id, shardingAlgorithmName: table}}
+    entry:
+      actualDataNodes: ds_${0..2}.entry_${0..1}
+      databaseStrategy: {standard: {shardingColumn: account_id, shardingAlgorithmName: source}}
+      tableStrategy: {standard: {shardingColumn: account_id, shardingAlgorithmName: table}}
+  bindingTables: ['account, entry']
+  shardingAlgorithms:
+    source: {type: MOD, props: {sharding-count: 3}}
+    table: {type: HASH_MOD, props: {sharding-count: 2}}
+- !BROADCAST {tables: [currency]}
+";
+
+/// Rules for the bank's tables in a single data source, where `currency` is an ordinary table.
+const LOCAL: &str = "
+rules:
+- !SHARDING
+  tables:
+    account:
+      actualDataNodes: ds_0.account_${0..3}
+      tableStrategy: {standard: {shardingColumn: id, shardingAlgorithmName: table}}
+    entry:
+      actualDataNodes: ds_0.entry_${0..3}
+      tableStrategy: {standard: {shardingColumn: account_id, shardingAlgorithmName: table}}
+  bindingTables: ['account, entry']
+  shardingAlgorithms: {table: {type: MOD, props: {sharding-count: 4}}}
+";
+
+const TABLES: [&str; 3] = [
+    "CREATE TABLE account (id BIGINT PRIMARY KEY, owner VARCHAR(20) COLLATE utf8mb4_general_ci, title VARCHAR(20) COLLATE utf8mb4_unicode_ci, \
+     code VARCHAR(20) COLLATE utf8mb4_bin, kind ENUM('z', 'b', 'a'), balance DECIMAL(20,8), small TINYINT UNSIGNED, rate DOUBLE, opened DATETIME(3), clock TIME)",
+    "CREATE TABLE entry (id BIGINT PRIMARY KEY, account_id BIGINT, amount INT, currency CHAR(3))",
+    "CREATE TABLE currency (code CHAR(3) PRIMARY KEY, rate INT)",
+];
+
+/// Replaces the integers in conditions and limits with parameters, using the various types that
+/// drivers send.
+fn parametrised(sql: &str) -> (String, Vec<Parameter>) {
+    let (mut out, mut parameters) = (String::new(), Vec::new());
+    let mut takes = false;
+    for word in sql.split_inclusive([' ', '(', ')', ',']) {
+        let (text, end) =
+            word.split_at(word.len() - usize::from(word.ends_with([' ', '(', ')', ','])));
+        takes = match text {
+            "WHERE" | "LIMIT" | "ON" => true,
+            "ORDER" | "GROUP" | "SELECT" | "HAVING" => false,
+            _ => takes,
+        };
+        match text.parse::<i32>() {
+            Ok(value) if takes => {
+                parameters.push(match parameters.len() % 3 {
+                    _ if sql.contains("LIMIT") => number(value.into()),
+                    0 => number(value.into()),
+                    1 => Parameter {
+                        kind: Kind::DOUBLE,
+                        is_unsigned: false,
+                        value: Some(f64::from(value).to_le_bytes().to_vec()),
+                    },
+                    _ => string(text),
+                });
+                out.push('?');
+            }
+            _ => out.push_str(text),
+        }
+        out.push_str(end);
+    }
+    (out, parameters)
+}
+
+/// Runs the rows, changes and queries that one seed generates. `name` is a database prefix that is
+/// unique among concurrent runs.
+fn run_seed(seed: u64, name: &str) -> Count {
+    let mut count = Count::default();
+    let mut random = Random(seed);
+    let (rules, names) = match seed % 3 {
+        0 => (LOCAL, &["ds_0"][..]),
+        _ => (BANK, &["ds_0", "ds_1", "ds_2"][..]),
+    };
+    let mut pair = Pair::new(name, names, rules);
+    // ONLY_FULL_GROUP_BY is the default in MySQL 8, but not in MariaDB.
+    let grouping = if seed.is_multiple_of(2) {
+        "ONLY_FULL_GROUP_BY"
+    } else {
+        ""
+    };
+    let mut both = |sql: &str| count.change(&mut pair, sql);
+    both(&format!("SET sql_mode = 'STRICT_TRANS_TABLES,{grouping}'"));
+    TABLES.iter().for_each(|table| both(table));
+    both("INSERT INTO currency VALUES ('EUR', 1), ('USD', 2)");
+    let rows: Vec<String> = (0..60).map(|id| random.account(id)).collect();
+    both(&format!("INSERT INTO account VALUES {}", rows.join(", ")));
+    let rows: Vec<String> = (0..90)
+        .map(|id| {
+            format!(
+                "({id}, {}, {}, {})",
+                random.below(60),
+                random.below(30),
+                random.pick(&["'EUR'", "'USD'", "'GBP'", "NULL"])
+            )
+        })
+        .collect();
+    both(&format!(
+        "INSERT INTO entry (id, account_id, amount, currency) VALUES {}",
+        rows.join(", ")
+    ));
+    for _ in 0..40 {
+        both(&random.change());
+    }
+    for _ in 0..STATEMENTS {
+        let (sql, is_ordered) = random.query();
+        let (sql, parameters, format) = match random.below(3) {
+            0 => (sql, Vec::new(), Format::Text),
+            1 => (sql, Vec::new(), Format::Binary),
+            _ => {
+                let (sql, parameters) = parametrised(&sql);
+                (sql, parameters, Format::Binary)
+            }
+        };
+        let wrong = count.wrong.len();
+        count.compare(&mut pair, &sql, &parameters, is_ordered, format);
+        for what in &mut count.wrong[wrong..] {
+            what.insert_str(0, &format!("seed {seed}: "));
+            println!("{what}");
+        }
+    }
+    count
+}
+
+/// Number of statements per seed.
+const STATEMENTS: usize = 1000;
+
+#[test]
+#[ignore = "needs a database server to compare with"]
+fn random_statements_over_a_bank() {
+    let seeds = std::env::var("SEEDS").unwrap_or_else(|_| "1..7".to_owned());
+    let (from, to) = seeds.split_once("..").unwrap();
+    let (next, to) = (AtomicU64::new(from.parse().unwrap()), to.parse().unwrap());
+    // Use more threads than cores, because each run mostly waits for the server.
+    let threads = 2 * thread::available_parallelism().map_or(1, usize::from);
+    let run = |number: usize| {
+        let mut count = Count::default();
+        loop {
+            let seed = next.fetch_add(1, Relaxed);
+            if seed >= to {
+                return count;
+            }
+            count = count.add(run_seed(seed, &format!("bank{number}")));
+        }
+    };
+    let count = thread::scope(|scope| {
+        let threads: Vec<_> = (0..threads)
+            .map(|number| {
+                let run = &run;
+                scope.spawn(move || run(number))
+            })
+            .collect();
+        let counts = threads.into_iter().map(|thread| thread.join().unwrap());
+        counts.fold(Count::default(), Count::add)
+    });
+    count.report("bank");
+}

@@ -1,0 +1,167 @@
+//! The session state that a statement reads or changes.
+//!
+//! Sessions share connections, so a server's own value of `LAST_INSERT_ID()` or `FOUND_ROWS()` may
+//! belong to another client. Such calls are replaced with the session's values.
+
+use super::Request;
+use crate::Rejection;
+use crate::constant::sets_last_insert_id;
+use crate::lexer::{Kind, Lexed};
+use crate::rewrite::{Edit, string_literal};
+use crate::schema::Schema;
+use crate::syntax::Span;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SessionValue {
+    LastInsertId,
+    ConnectionId,
+    Database,
+    FoundRows,
+    RowCount,
+    WarningCount,
+    ErrorCount,
+    SelectLimit,
+}
+
+const FUNCTIONS: [(&str, SessionValue); 6] = [
+    ("LAST_INSERT_ID", SessionValue::LastInsertId),
+    ("CONNECTION_ID", SessionValue::ConnectionId),
+    ("DATABASE", SessionValue::Database),
+    ("SCHEMA", SessionValue::Database),
+    ("FOUND_ROWS", SessionValue::FoundRows),
+    ("ROW_COUNT", SessionValue::RowCount),
+];
+
+const VARIABLES: [(&str, SessionValue); 5] = [
+    ("last_insert_id", SessionValue::LastInsertId),
+    ("identity", SessionValue::LastInsertId),
+    ("warning_count", SessionValue::WarningCount),
+    ("error_count", SessionValue::ErrorCount),
+    ("sql_select_limit", SessionValue::SelectLimit),
+];
+
+/// The result of one pass over a statement's tokens, which also works if it cannot be parsed.
+#[derive(Debug, Default)]
+pub(super) struct Effects<'a> {
+    /// The references to session values.
+    pub values: Vec<(Span, SessionValue)>,
+    pub takes_lock: bool,
+    pub sets_variables: bool,
+    pub sets_last_id: bool,
+    /// Whether the statement has SQL_CALC_FOUND_ROWS.
+    pub counts_rows: bool,
+    /// The data source of a stored function or procedure that the statement calls.
+    pub program_source: Option<&'a str>,
+}
+
+fn variable(lexed: &Lexed<'_>, at: usize) -> Option<SessionValue> {
+    let is_assigned = lexed.is(0, "SET")
+        && lexed.is_any(at.saturating_sub(1), &["SET", ","])
+        && lexed.is_any(at + 1, &["=", ":="]);
+    let name = lexed.name(at).to_ascii_lowercase();
+    let name = name
+        .trim_start_matches("@@")
+        .trim_start_matches("session.")
+        .trim_start_matches("local.");
+    let found = VARIABLES.iter().find(|(known, _)| *known == name);
+    found.filter(|_| !is_assigned).map(|(_, value)| *value)
+}
+
+impl<'a> Effects<'a> {
+    pub(super) fn scan(lexed: &Lexed<'_>, schema: &'a Schema) -> Self {
+        let mut effects = Self::default();
+        for (at, token) in lexed.tokens.iter().enumerate() {
+            match token.kind {
+                Kind::Sign if at > 0 && lexed.text(at) == b"(" => {
+                    effects.call(lexed, schema, at - 1)
+                }
+                Kind::Sign => effects.sets_variables |= lexed.text(at) == b":=",
+                Kind::UserVariable => effects.sets_variables |= at > 0 && lexed.is(at - 1, "INTO"),
+                Kind::SystemVariable => {
+                    let span = Span {
+                        from: at,
+                        to: at + 1,
+                    };
+                    effects
+                        .values
+                        .extend(variable(lexed, at).map(|value| (span, value)));
+                }
+                Kind::Word => effects.counts_rows |= lexed.is(at, "SQL_CALC_FOUND_ROWS"),
+                _ => {}
+            }
+        }
+        if effects.sets_last_id {
+            // The server has the session's value then, and tracks it within the statement.
+            effects
+                .values
+                .retain(|(_, value)| *value != SessionValue::LastInsertId);
+        }
+        effects
+    }
+
+    /// Examines the token at `name`, which an opening parenthesis follows.
+    fn call(&mut self, lexed: &Lexed<'_>, schema: &'a Schema, name: usize) {
+        self.takes_lock |= lexed.is(name, "GET_LOCK");
+        self.sets_last_id |= lexed.is(name, "LAST_INSERT_ID") && sets_last_insert_id(lexed);
+        if schema.has_programs() && lexed.is_identifier(name) {
+            self.program_source = self.program_source.or(schema.program(&lexed.name(name)));
+        }
+        if lexed.is(name + 2, ")") && (name == 0 || !lexed.is(name - 1, ".")) {
+            let span = Span {
+                from: name,
+                to: name + 3,
+            };
+            let found = FUNCTIONS
+                .iter()
+                .find(|(function, _)| lexed.is(name, function));
+            self.values.extend(found.map(|(_, value)| (span, *value)));
+        }
+    }
+}
+
+impl Request<'_> {
+    /// Returns the edits that replace references to session values with those values.
+    pub(super) fn session_edits(&self) -> Result<Vec<Edit>, Rejection> {
+        let context = self.context;
+        let edit = |(span, value): &(Span, SessionValue)| {
+            let text = match value {
+                SessionValue::LastInsertId => context.last_insert_id.to_string(),
+                SessionValue::ConnectionId => context.connection_id.to_string(),
+                SessionValue::Database => match self.default_database() {
+                    "" => "NULL".to_owned(),
+                    name => string_literal(name.as_bytes()),
+                },
+                SessionValue::FoundRows => {
+                    let unknown = || {
+                        Rejection::unsupported(
+                            "FOUND_ROWS() is unknown, because the previous query returned no row after its offset",
+                            "Use SQL_CALC_FOUND_ROWS or COUNT(*)",
+                        )
+                    };
+                    context.found_rows.ok_or_else(unknown)?.to_string()
+                }
+                SessionValue::RowCount => format!("({})", context.row_count),
+                SessionValue::WarningCount => context.warning_count.to_string(),
+                SessionValue::ErrorCount => context.error_count.to_string(),
+                SessionValue::SelectLimit => context.select_limit.unwrap_or(u64::MAX).to_string(),
+            };
+            // The space keeps `AND@@identity` from becoming one word.
+            let range = self.lexed.bytes(span.from, span.to);
+            let is_joined =
+                range.start > 0 && self.lexed.sql[range.start - 1].is_ascii_alphanumeric();
+            Ok(Edit::replace(
+                range,
+                if is_joined { format!(" {text}") } else { text },
+            ))
+        };
+        self.effects.values.iter().map(edit).collect()
+    }
+
+    /// Returns the value of DATABASE(), or an empty string for NULL.
+    pub(super) fn default_database(&self) -> &str {
+        self.context
+            .default_database
+            .as_deref()
+            .unwrap_or(self.database)
+    }
+}

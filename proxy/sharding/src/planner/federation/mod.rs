@@ -1,0 +1,379 @@
+//! Planning of the queries that the shards cannot answer independently.
+//!
+//! # Design
+//!
+//! The proxy has no SQL engine of its own. It copies the rows that a query needs into temporary
+//! tables on one server, which then runs the query with its own collations, types and functions.
+//!
+//! - `subquery.rs` replaces an uncorrelated subquery in a condition with its value, after which the
+//!   shards can often run the query themselves.
+//! - A subquery that groups or limits its rows becomes one fragment if the shards can answer it.
+//! - Every other occurrence of a table becomes one fragment, with the columns that the query names.
+//!   `filters.rs` finds the conditions and join keys that reduce its rows. The query keeps those
+//!   conditions, so a fragment may contain more rows than are needed.
+
+mod filters;
+mod subquery;
+mod tables;
+
+use super::{Planner, Request};
+use crate::names::{MemberKind, Names, Role, Trace};
+use crate::rewrite::{Bit, Edit, Rewriter, Written};
+use crate::syntax::{Query, Span, Statement};
+use crate::{Argument, CatalogRead, Context, FoundRows, Part, Rejection, Value};
+pub use subquery::Subquery;
+
+/// Maximum number of temporary tables of one query, which is also MySQL's limit for a join.
+const FRAGMENTS_MAX: usize = 61;
+
+/// Maximum size of a query after its common table expressions have been repeated, in bytes.
+const EXPANDED_BYTES_MAX: usize = 16 << 20;
+
+/// The plan of a query that runs on copies of its rows.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Federation {
+    /// The temporary tables, in the order in which they must be filled.
+    pub fragments: Vec<Fragment>,
+    /// The query on the temporary tables, and the data source that holds them.
+    pub query: Part,
+    /// The query on real tables of that data source, if it has them all. Preparing it detects
+    /// errors early and yields the exact names of the result columns.
+    pub describe: Option<Vec<u8>>,
+    /// The source of the value of FOUND_ROWS().
+    pub found_rows: FoundRows,
+    /// Whether the query assigns user variables.
+    pub sets_variables: bool,
+    /// Whether the client wants the plan instead of the result.
+    pub explains: bool,
+}
+
+/// A temporary table of a federation.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Fragment {
+    /// Name of the temporary table.
+    pub table: String,
+    /// Logical name of the table whose rows it holds. Empty for a subquery.
+    pub origin: String,
+    /// The statement that creates the table.
+    pub create: Written,
+    /// The rows to insert.
+    pub rows: FragmentRows,
+}
+
+/// The source of a fragment's rows. Its queries use logical names and must be planned.
+#[derive(Clone, Debug, PartialEq)]
+pub enum FragmentRows {
+    /// The result of a subquery. Its `create` contains the client's text, and so needs the
+    /// session's character set and SQL mode. All other `create` statements are UTF-8.
+    Subquery(Written),
+    /// Rows of one table.
+    Table {
+        /// A query that ends with a WHERE clause, to which conditions can be added with AND.
+        query: Written,
+        /// The values to which a join restricts one column.
+        keys: Option<JoinKeys>,
+    },
+    /// Rows of a view of `information_schema`.
+    Catalog(CatalogRead),
+}
+
+/// The values that a column must have in order to join with an earlier fragment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JoinKeys {
+    /// The quoted name of the column.
+    pub column: String,
+    /// The query on the earlier fragment that returns the values.
+    pub query: String,
+}
+
+/// A query with its resolved names.
+struct Analysis<'r, 's> {
+    request: &'r Request<'s>,
+    query: &'s Query,
+    names: Names<'s, 's>,
+    trace: Trace<'s>,
+}
+
+/// Replaces the arguments that refer to a rewritten statement with those of the original.
+fn rebase(arguments: &mut [Argument], original: &[Argument]) {
+    for argument in arguments {
+        if let Argument::Client(at) = *argument {
+            *argument = original
+                .get(at)
+                .cloned()
+                .unwrap_or(Argument::New(Value::Null));
+        }
+    }
+}
+
+impl Planner {
+    /// Plans a query as a federation, or returns `None` if the statement is not a plain read.
+    /// Unless `uses_subqueries` is set, each fragment is a single table.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the statement is malformed or has too many tables.
+    pub fn federate(
+        &self,
+        sql: &[u8],
+        parameters: &[Value],
+        context: &Context,
+        uses_subqueries: bool,
+    ) -> Result<Option<Federation>, Rejection> {
+        // The statement that is being planned, if it is not the client's.
+        let mut current: Option<Written> = None;
+        loop {
+            let (sql, values) = match &current {
+                Some(current) => (&current.sql[..], current.values(parameters)),
+                None => (sql, parameters.to_vec()),
+            };
+            let step = self.with_analysis(sql, &values, context, |analysis| {
+                match analysis.expansion()? {
+                    Some(expanded) => Ok(Err(expanded)),
+                    None => analysis.federation(uses_subqueries).map(Ok),
+                }
+            })?;
+            match (step, &current) {
+                (None, _) => return Ok(None),
+                (Some(Ok(federation)), None) => return Ok(Some(federation)),
+                (Some(Ok(federation)), Some(current)) => {
+                    return Ok(Some(federation.rebased(&current.parameters)));
+                }
+                (Some(Err(mut expanded)), _) => {
+                    current
+                        .iter()
+                        .for_each(|current| rebase(&mut expanded.parameters, &current.parameters));
+                    current = Some(expanded);
+                }
+            }
+        }
+    }
+
+    /// Calls `work` if the statement is a read without locks, or an EXPLAIN of one.
+    fn with_analysis<T>(
+        &self,
+        sql: &[u8],
+        parameters: &[Value],
+        context: &Context,
+        work: impl FnOnce(&Analysis<'_, '_>) -> Result<T, Rejection>,
+    ) -> Result<Option<T>, Rejection> {
+        self.with_request(sql, parameters, context, |request| {
+            let Ok(statement) = self.cache.parse(request.lexed) else {
+                return Ok(None);
+            };
+            if let Some(other) = request.equivalent(&statement) {
+                return self.with_analysis(&other.sql, parameters, context, work);
+            }
+            let (inner, explains) = match &*statement {
+                Statement::Explain(inner) => (&**inner, true),
+                other => (other, false),
+            };
+            let Statement::Query(query) = inner else {
+                return Ok(None);
+            };
+            let request = &Request {
+                explains,
+                ..*request
+            };
+            let mut names = request.names();
+            names.trace = Some(Trace::default());
+            names.query(query, None, Role::Top);
+            let trace = names.trace.take().unwrap_or_default();
+            let has_locks =
+                request.effects.takes_lock || trace.queries.iter().any(|(query, _)| query.locks);
+            if has_locks || request.effects.sets_last_id || request.hinted_source().is_some() {
+                return Ok(None);
+            }
+            work(&Analysis {
+                request,
+                query,
+                names,
+                trace,
+            })
+            .map(Some)
+        })
+    }
+
+    /// Returns the tables of a query that the schema does not list, which may be temporary ones.
+    pub fn unknown_tables(&self, sql: &[u8], context: &Context) -> Vec<(Part, String)> {
+        let found = self.with_analysis(sql, &[], context, |analysis| {
+            let names = &analysis.names;
+            let unknown = names.members.iter().filter_map(|member| match member.kind {
+                MemberKind::Table {
+                    name,
+                    columns: None,
+                    place,
+                    ..
+                } if !names.is_foreign(name) && !place.is_sharded() => {
+                    Some(names.lexed.name(name.name))
+                }
+                _ => None,
+            });
+            let describe = |name: String| {
+                let mut written = Written::default();
+                written.push(format!(
+                    "SHOW FULL COLUMNS FROM {}",
+                    crate::rewrite::identifier(&name)
+                ));
+                (
+                    analysis.request.part(self.rules.default_source, written),
+                    name,
+                )
+            };
+            Ok(unknown.map(describe).collect())
+        });
+        found.ok().flatten().unwrap_or_default()
+    }
+}
+
+impl Federation {
+    fn rebased(mut self, original: &[Argument]) -> Self {
+        rebase(&mut self.query.parameters, original);
+        for fragment in &mut self.fragments {
+            rebase(&mut fragment.create.parameters, original);
+            if let FragmentRows::Subquery(query) | FragmentRows::Table { query, .. } =
+                &mut fragment.rows
+            {
+                rebase(&mut query.parameters, original);
+            }
+        }
+        self
+    }
+}
+
+fn fragment_name(index: usize) -> String {
+    format!("diwan_fragment_{index}")
+}
+
+fn too_many_tables() -> Rejection {
+    Rejection::unsupported(
+        format!("the query needs more than {FRAGMENTS_MAX} temporary tables"),
+        "Split it into smaller queries",
+    )
+}
+
+impl Analysis<'_, '_> {
+    /// Returns the start of a statement that has the client's routing hints.
+    fn hinted(&self) -> Written {
+        let (lexed, mut written) = (self.request.lexed, Written::default());
+        for hint in &lexed.hints {
+            written.push(&lexed.sql[hint.clone()]);
+        }
+        written
+    }
+
+    /// Appends the tokens of `span` to `written`, with these edits.
+    fn copy(&self, span: Span, edits: Vec<Edit>, written: &mut Written) {
+        let lexed = self.request.lexed;
+        let rewriter = Rewriter::new(lexed, Vec::new(), edits);
+        rewriter.write_range(lexed.bytes(span.from, span.to), &|_| None, written);
+    }
+
+    /// Gives one reference to a common table expression its own copy of the definition, if it has
+    /// several. MySQL cannot open a temporary table twice in one query.
+    fn expansion(&self) -> Result<Option<Written>, Rejection> {
+        let lexed = self.request.lexed;
+        let reads = self
+            .trace
+            .common_reads
+            .iter()
+            .filter(|read| !read.definition.contains(read.at));
+        let count = |definition: Span| {
+            reads
+                .clone()
+                .filter(|read| read.definition == definition)
+                .count()
+        };
+        let repeated = reads.clone().rfind(|read| count(read.definition) > 1);
+        let Some(read) = repeated.filter(|_| !self.request.planner.is_mariadb) else {
+            return Ok(None);
+        };
+        if self.trace.common_reads.len() > 2 * FRAGMENTS_MAX || lexed.end > EXPANDED_BYTES_MAX {
+            return Err(too_many_tables());
+        }
+        let name = lexed.bytes(read.at, read.at + 1);
+        let mut with = vec![
+            Bit::Text(
+                if read.is_recursive {
+                    "(WITH RECURSIVE "
+                } else {
+                    "(WITH "
+                }
+                .to_owned(),
+            ),
+            Bit::Copy(lexed.bytes(read.definition.from, read.definition.to)),
+            Bit::Text(" SELECT * FROM ".to_owned()),
+            Bit::Copy(name.clone()),
+            Bit::Text(") ".to_owned()),
+        ];
+        with.extend((!read.has_alias).then(|| Bit::Copy(name.clone())));
+        let mut written = self.hinted();
+        let whole = Span {
+            from: 0,
+            to: lexed.tokens.len(),
+        };
+        self.copy(whole, vec![Edit { range: name, with }], &mut written);
+        Ok(Some(written))
+    }
+
+    fn federation(&self, uses_subqueries: bool) -> Result<Federation, Rejection> {
+        let (request, lexed) = (self.request, self.request.lexed);
+        let whole = lexed.bytes(self.query.span.from, self.query.span.to);
+        let described = request.on_any_shard(self.query, whole, None)?;
+        let source = described
+            .as_ref()
+            .map_or(request.rules.default_source, |(source, _)| *source);
+        let (mut fragments, mut edits) = (Vec::new(), request.session_edits()?);
+        // The subqueries that are fragments, each with its table.
+        let mut replaced: Vec<(&Query, String)> = Vec::new();
+        for &(query, role) in self.trace.queries.iter().filter(|_| uses_subqueries) {
+            let table = fragment_name(fragments.len());
+            if !replaced
+                .iter()
+                .any(|(outer, _)| outer.span.contains(query.span.from))
+                && let Some(fragment) = self.subquery_fragment(query, role, source, &table)?
+            {
+                edits.push(Edit::replace(
+                    lexed.bytes(query.span.from, query.span.to),
+                    format!("SELECT * FROM {table}"),
+                ));
+                replaced.push((query, table));
+                fragments.push(fragment);
+            }
+        }
+        self.table_fragments(&replaced, &mut fragments, &mut edits)?;
+        if fragments.len() > FRAGMENTS_MAX {
+            return Err(too_many_tables());
+        }
+        let is_rewritten = |span: Span| {
+            let bytes = lexed.bytes(span.from, span.to);
+            edits.iter().any(|edit| bytes.contains(&edit.range.start))
+        };
+        let titles = request.titles_where(self.query, &is_rewritten);
+        // A title inside a replaced branch of a UNION would be appended to its replacement.
+        let is_kept = |start: &usize| {
+            !replaced
+                .iter()
+                .any(|(query, _)| lexed.bytes(query.span.from, query.span.to).contains(start))
+        };
+        edits.extend(
+            titles
+                .into_iter()
+                .filter(|(start, _)| is_kept(start))
+                .map(|(_, edit)| edit),
+        );
+        let mut written = Written::default();
+        self.copy(self.query.span, edits, &mut written);
+        let has_temporary = request.context.temporary.is_some();
+        Ok(Federation {
+            fragments,
+            query: request.part(source, written),
+            describe: described
+                .filter(|_| !has_temporary)
+                .map(|(_, written)| written.sql),
+            found_rows: request.found_rows(self.query),
+            sets_variables: request.effects.sets_variables,
+            explains: request.explains,
+        })
+    }
+}

@@ -1,0 +1,381 @@
+//! The fragments that copy rows of a single table, and the order in which they are filled.
+
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
+
+use super::filters::Filters;
+use super::{Analysis, Fragment, FragmentRows, JoinKeys, fragment_name};
+use crate::constant::Literal;
+use crate::names::{Limit, MemberKind, TableLocation};
+use crate::rewrite::{Bit, Edit, Written, identifier};
+use crate::schema::{Class, Column, Table};
+use crate::syntax::{Comparison, Expression, ExpressionKind, ItemValue, Query, TableName};
+use crate::{CatalogRead, Rejection};
+
+/// Maximum number of indexes of a temporary table.
+const INDEXES_MAX: usize = 8;
+
+/// Number of leading characters of a string that an index covers.
+const PREFIX_LETTERS: usize = 64;
+
+/// The estimated share of its table's rows that a fragment has, the smallest last.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Selectivity {
+    All,
+    /// A table that is not sharded, which is usually small.
+    Unsharded,
+    Range,
+    Equality,
+}
+
+fn column_definition(column: &Column) -> String {
+    let mut text = format!("{} {}", identifier(&column.name), column.sql_type);
+    if matches!(column.class, Class::Text { .. } | Class::Listed) && !column.collation.is_empty() {
+        text += &format!(" COLLATE {}", identifier(&column.collation));
+    }
+    // A server may give a TIMESTAMP NOT NULL column automatic values, and an invisible column
+    // without a default must be nullable.
+    let is_nullable =
+        column.is_nullable || column.is_invisible || column.sql_type.starts_with("timestamp");
+    text += if is_nullable { " NULL" } else { " NOT NULL" };
+    if column.is_invisible {
+        text += " INVISIBLE";
+    }
+    text
+}
+
+fn index_definition(column: &Column) -> Option<String> {
+    let length = column
+        .sql_type
+        .split(['(', ')'])
+        .nth(1)
+        .and_then(|length| length.parse().ok());
+    let prefix = match column.class {
+        _ if column.sql_type == "json"
+            || length == Some(0) && !matches!(column.class, Class::Time { .. }) =>
+        {
+            return None;
+        }
+        Class::Text { .. } | Class::Binary if column.sql_type.starts_with("tiny") => {
+            "(32)".to_owned()
+        }
+        Class::Text { .. } | Class::Binary
+            if length.is_none_or(|length: usize| length > PREFIX_LETTERS) =>
+        {
+            format!("({PREFIX_LETTERS})")
+        }
+        Class::Other => return None,
+        _ => String::new(),
+    };
+    Some(format!("KEY ({}{prefix})", identifier(&column.name)))
+}
+
+impl<'s> Analysis<'_, 's> {
+    /// Adds the fragments of all tables outside the `replaced` subqueries, and the edits that make
+    /// the query read them.
+    pub(super) fn table_fragments(
+        &self,
+        replaced: &[(&Query, String)],
+        fragments: &mut Vec<Fragment>,
+        edits: &mut Vec<Edit>,
+    ) -> Result<(), Rejection> {
+        let (names, lexed) = (&self.names, self.request.lexed);
+        let filters = self.filters();
+        // The temporary table and the selectivity of each member that can supply join keys.
+        let mut loaded: HashMap<usize, (String, Selectivity)> = HashMap::new();
+        let mut waiting: Vec<(usize, &Table)> = Vec::new();
+        for (member, own) in names.members.iter().enumerate() {
+            match &own.kind {
+                MemberKind::Derived { blocks, .. } => {
+                    let query = blocks
+                        .first()
+                        .filter(|_| blocks.len() == 1)
+                        .and_then(|&block| names.blocks[block].query);
+                    let found = replaced
+                        .iter()
+                        .find(|(other, _)| query.is_some_and(|query| query.span == other.span));
+                    // A column list after the alias renames the columns.
+                    let has_own_names = |query: &Query| {
+                        !lexed.is(query.span.from - 2, "AS")
+                            && !(2..4).any(|ahead| lexed.is(query.span.to + ahead, "("))
+                    };
+                    if let Some((_, table)) =
+                        found.filter(|(query, _)| query.span.from >= 2 && has_own_names(query))
+                    {
+                        loaded.insert(member, (table.clone(), Selectivity::Range));
+                    }
+                }
+                MemberKind::Table { name, .. }
+                    if replaced
+                        .iter()
+                        .any(|(query, _)| query.span.contains(name.name)) => {}
+                MemberKind::Table {
+                    name,
+                    place,
+                    columns,
+                    ..
+                } => {
+                    let temporary = self
+                        .request
+                        .context
+                        .temporary
+                        .as_ref()
+                        .filter(|_| !names.is_foreign(*name));
+                    let columns = columns.or_else(|| temporary?.table("", &lexed.name(name.name)));
+                    if let Some(read) = self.catalog_read(member, *name) {
+                        let table = fragment_name(fragments.len());
+                        let mut create = Written::default();
+                        create.push(format!("CREATE TEMPORARY TABLE {table} SELECT * FROM information_schema.{} LIMIT 0", read.view.name));
+                        edits.extend(self.table_edit(member, &table));
+                        fragments.push(Fragment {
+                            table,
+                            origin: read.view.name.to_owned(),
+                            create,
+                            rows: FragmentRows::Catalog(read),
+                        });
+                    } else if let Some(columns) = columns {
+                        waiting.push((member, columns));
+                    } else if *place != TableLocation::Unknown || !names.is_foreign(*name) {
+                        let text = format!(
+                            "Table '{}.{}' doesn't exist",
+                            self.request.database,
+                            lexed.name(name.name)
+                        );
+                        return Err(Rejection::new(1146, b"42S02", text, ""));
+                    }
+                }
+            }
+        }
+        while let Some((at, selectivity, keys)) = self.next_table(&waiting, &filters, &loaded) {
+            let (member, columns) = waiting.remove(at);
+            let table = fragment_name(fragments.len());
+            edits.extend(self.table_edit(member, &table));
+            fragments.push(self.table_fragment(member, columns, &filters, keys, &table));
+            loaded.insert(member, (table, selectivity));
+        }
+        // The temporary tables have aliases, which cannot be qualified with a database.
+        for mention in &names.mentions {
+            let is_copied = loaded.contains_key(&mention.member)
+                || self.request.catalog_view(mention.name).is_some();
+            let is_reference = matches!(names.members[mention.member].kind, MemberKind::Table { name, .. } if name.name != mention.name.name);
+            if let Some(database) = mention.name.database.filter(|_| is_copied && is_reference) {
+                edits.push(Edit::replace(lexed.bytes(database, mention.name.name), ""));
+            }
+        }
+        Ok(())
+    }
+
+    /// Selects the waiting table that probably has the fewest needed rows.
+    fn next_table(
+        &self,
+        waiting: &[(usize, &Table)],
+        filters: &Filters<'_>,
+        loaded: &HashMap<usize, (String, Selectivity)>,
+    ) -> Option<(usize, Selectivity, Option<JoinKeys>)> {
+        let candidate = |(at, &(member, _)): (usize, &(usize, &Table))| {
+            let conditions = filters.conditions.iter().filter(|(own, _)| *own == member);
+            let own = conditions.map(|(_, condition)| match condition.kind {
+                ExpressionKind::Compare(Comparison::Equal, _) | ExpressionKind::In(_) => {
+                    Selectivity::Equality
+                }
+                _ => Selectivity::Range,
+            });
+            let is_sharded = matches!(self.names.members[member].kind, MemberKind::Table { place, .. } if place.is_sharded());
+            let own = own.max().unwrap_or(if is_sharded {
+                Selectivity::All
+            } else {
+                Selectivity::Unsharded
+            });
+            let edges = filters.edges.iter().filter(|edge| edge.reduces);
+            let joined = edges
+                .clone()
+                .filter(|edge| edge.own.0 == member)
+                .filter_map(|edge| Some((edge, loaded.get(&edge.other.0)?)));
+            let joined = joined.max_by_key(|(_, (_, selectivity))| *selectivity);
+            let keys = joined.map(|(edge, (table, _))| {
+                let column = identifier(&edge.other.1);
+                JoinKeys {
+                    column: identifier(&edge.own.1),
+                    query: format!(
+                        "SELECT DISTINCT {column} FROM {table} WHERE {column} IS NOT NULL"
+                    ),
+                }
+            });
+            // The nullable side of an outer join waits for the other side, whose keys reduce it.
+            let is_waiting = |member: usize| waiting.iter().any(|(other, _)| *other == member);
+            let reduces = |own: usize, other: usize| {
+                edges
+                    .clone()
+                    .any(|edge| (edge.own.0, edge.other.0) == (own, other))
+            };
+            let is_dependent = edges.clone().any(|edge| {
+                edge.own.0 == member && is_waiting(edge.other.0) && !reduces(edge.other.0, member)
+            });
+            (
+                at,
+                joined.map_or(own, |(_, (_, other))| own.max(*other)),
+                keys,
+                is_dependent,
+            )
+        };
+        let all = waiting.iter().enumerate().map(candidate);
+        let best = all.max_by_key(|(at, selectivity, keys, is_dependent)| {
+            (!is_dependent, *selectivity, keys.is_some(), Reverse(*at))
+        });
+        best.map(|(at, selectivity, keys, _)| (at, selectivity, keys))
+    }
+
+    /// Returns the columns of a member that the query may read.
+    fn needed_columns<'t>(&self, member: usize, table: &'t Table) -> Vec<&'t Column> {
+        let (lexed, own) = (self.request.lexed, &self.names.members[member]);
+        let identifiers = (0..lexed.tokens.len()).filter(|&at| lexed.is_identifier(at));
+        let words: HashSet<String> = identifiers
+            .map(|at| lexed.name(at).to_lowercase())
+            .collect();
+        let block = &self.names.blocks[own.block];
+        let is_tested = block.query.is_some_and(|query| {
+            query.span.from >= 2 && lexed.is(query.span.from - 2, "EXISTS") && query.limit.is_none()
+        });
+        let has_star = block
+            .select
+            .iter()
+            .flat_map(|select| &select.items)
+            .any(|item| match item.value {
+                ItemValue::All(table) => {
+                    !is_tested
+                        && table
+                            .is_none_or(|table| lexed.name(table.name).to_lowercase() == own.name)
+                }
+                ItemValue::Expression(_) => false,
+            });
+        let has_all = has_star || words.contains("natural");
+        let is_named = |column: &Column| words.contains(&column.name.to_lowercase());
+        let mut needed: Vec<_> = table
+            .columns
+            .iter()
+            .filter(|column| is_named(column) || has_all && !column.is_invisible)
+            .collect();
+        // A table needs at least one visible column.
+        if needed.iter().all(|column| column.is_invisible) {
+            needed.extend(table.columns.iter().find(|column| !column.is_invisible));
+        }
+        needed
+    }
+
+    fn table_fragment(
+        &self,
+        member: usize,
+        columns: &Table,
+        filters: &Filters<'_>,
+        keys: Option<JoinKeys>,
+        table: &str,
+    ) -> Fragment {
+        let lexed = self.request.lexed;
+        let needed = self.needed_columns(member, columns);
+        let is_joined = |column: &&&Column| {
+            filters
+                .edges
+                .iter()
+                .any(|edge| edge.own == (member, column.name.to_lowercase()))
+        };
+        let indexes = needed
+            .iter()
+            .filter(is_joined)
+            .filter_map(|column| index_definition(column))
+            .take(INDEXES_MAX);
+        let definitions: Vec<String> = needed
+            .iter()
+            .map(|column| column_definition(column))
+            .chain(indexes)
+            .collect();
+        let mut create = Written::default();
+        create.push(format!(
+            "CREATE TEMPORARY TABLE {table} ({})",
+            definitions.join(", ")
+        ));
+
+        let selected: Vec<String> = needed
+            .iter()
+            .map(|column| identifier(&column.name))
+            .collect();
+        let (mut query, mut origin) = (self.hinted(), String::new());
+        query.push(format!("SELECT {} FROM ", selected.join(", ")));
+        if let MemberKind::Table {
+            name, has_alias, ..
+        } = self.names.members[member].kind
+        {
+            origin = lexed.name(name.name);
+            let end = self.alias_end(name, has_alias);
+            query.push(&lexed.sql[lexed.bytes(name.database.unwrap_or(name.name), end)]);
+        }
+        query.push(" WHERE TRUE");
+        for (_, condition) in filters.conditions.iter().filter(|(own, _)| *own == member) {
+            query.push(" AND (");
+            self.copy(condition.span, Vec::new(), &mut query);
+            query.push(")");
+        }
+        Fragment {
+            table: table.to_owned(),
+            origin,
+            create,
+            rows: FragmentRows::Table { query, keys },
+        }
+    }
+
+    /// Returns the index of the token after a table's name and alias.
+    fn alias_end(&self, name: TableName, has_alias: bool) -> usize {
+        let has_as = self.request.lexed.is(name.name + 1, "AS");
+        name.name + 1 + usize::from(has_alias) + usize::from(has_as)
+    }
+
+    /// Returns the edit that puts a temporary table in the place of a member, without index hints.
+    fn table_edit(&self, member: usize, table: &str) -> Option<Edit> {
+        let lexed = self.request.lexed;
+        let MemberKind::Table {
+            name, has_alias, ..
+        } = self.names.members[member].kind
+        else {
+            return None;
+        };
+        let alias = self.alias_end(name, has_alias) - 1;
+        let mut end = alias + 1;
+        while lexed.is_any(end, &["USE", "FORCE", "IGNORE"]) {
+            end = (end..lexed.tokens.len()).find(|&at| lexed.is(at, ")"))? + 1;
+        }
+        let with = vec![
+            Bit::Text(format!(" {table} AS ")),
+            Bit::Copy(lexed.bytes(alias, alias + 1)),
+        ];
+        Some(Edit {
+            range: lexed.bytes(name.database.unwrap_or(name.name), end),
+            with,
+        })
+    }
+
+    /// Returns the rows to read if a member is a view of `information_schema` with logical names.
+    fn catalog_read(&self, member: usize, name: TableName) -> Option<CatalogRead> {
+        let request = self.request;
+        let view = request.catalog_view(name)?;
+        let text = |value: &Expression| match (&value.kind, request.constants().value(value)) {
+            (_, Some(Literal::Text(text))) => String::from_utf8(text).ok(),
+            (ExpressionKind::Call(call), _)
+                if request.lexed.is_any(call.name, &["DATABASE", "SCHEMA"]) =>
+            {
+                Some(request.default_database().to_owned())
+            }
+            _ => None,
+        };
+        let values = |column: &str| {
+            let limits = self.names.limits(member, &column.to_lowercase());
+            limits.into_iter().find_map(|limit| match limit {
+                Limit::Values(values) => values.iter().map(text).collect(),
+                _ => None,
+            })
+        };
+        Some(CatalogRead {
+            view,
+            databases: values(view.schema_column),
+            tables: values(view.table_column),
+        })
+    }
+}

@@ -1,0 +1,246 @@
+//! Planning of SHOW and DESCRIBE.
+
+use std::sync::Arc;
+
+use super::Request;
+use crate::merge::{ColumnPosition as At, RowMerge};
+use crate::rewrite::{Edit, Written, identifier, string_literal};
+use crate::syntax::{Inspected, Inspection};
+use crate::{Access, Merge, Part, Plan, Rejection};
+
+const TABLE_STATUS: &str = "TABLE_NAME AS Name, ENGINE AS Engine, VERSION AS Version, \
+    ROW_FORMAT AS Row_format, TABLE_ROWS AS `Rows`, AVG_ROW_LENGTH AS Avg_row_length, \
+    DATA_LENGTH AS Data_length, MAX_DATA_LENGTH AS Max_data_length, INDEX_LENGTH AS Index_length, \
+    DATA_FREE AS Data_free, AUTO_INCREMENT AS Auto_increment, CREATE_TIME AS Create_time, \
+    UPDATE_TIME AS Update_time, CHECK_TIME AS Check_time, TABLE_COLLATION AS Collation, \
+    CHECKSUM AS Checksum, CREATE_OPTIONS AS Create_options, TABLE_COMMENT AS Comment";
+const MARIADB_TABLE_STATUS: &str =
+    ", MAX_INDEX_LENGTH AS Max_index_length, `TEMPORARY` AS `Temporary`";
+const TRIGGERS: &str = "TRIGGER_NAME AS `Trigger`, EVENT_MANIPULATION AS Event, \
+    EVENT_OBJECT_TABLE AS `Table`, ACTION_STATEMENT AS Statement, ACTION_TIMING AS Timing, \
+    CREATED AS Created, SQL_MODE AS sql_mode, DEFINER AS Definer";
+const EVENTS: &str = "EVENT_SCHEMA AS Db, EVENT_NAME AS Name, DEFINER AS Definer, \
+    TIME_ZONE AS `Time zone`, EVENT_TYPE AS Type, EXECUTE_AT AS `Execute at`, \
+    INTERVAL_VALUE AS `Interval value`, INTERVAL_FIELD AS `Interval field`, STARTS AS Starts, \
+    ENDS AS Ends, STATUS AS Status, ORIGINATOR AS Originator";
+const ROUTINES: &str = "DEFINER AS Definer, LAST_ALTERED AS Modified, CREATED AS Created, \
+    SECURITY_TYPE AS Security_type, ROUTINE_COMMENT AS Comment";
+/// The last columns of the statements that list stored programs.
+const CHARACTER_SETS: &str = "CHARACTER_SET_CLIENT AS character_set_client, \
+    COLLATION_CONNECTION AS collation_connection, DATABASE_COLLATION AS `Database Collation`";
+
+/// Returns the only string that a LIKE pattern matches, if it has no wildcard.
+fn only_match(pattern: &[u8]) -> Option<Vec<u8>> {
+    let mut bytes = pattern.iter().copied();
+    let mut text = Vec::new();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'%' | b'_' => return None,
+            b'\\' => text.extend(bytes.next()),
+            byte => text.push(byte),
+        }
+    }
+    Some(text)
+}
+
+impl Request<'_> {
+    /// Returns whether a SHOW statement has a `FROM` clause that names another database.
+    fn is_elsewhere(&self, inspection: &Inspection) -> bool {
+        inspection.database.is_some_and(|span| {
+            !self
+                .lexed
+                .name(span.to - 1)
+                .eq_ignore_ascii_case(self.database)
+        })
+    }
+
+    /// Returns the pattern of a SHOW statement's LIKE clause.
+    fn pattern(&self, inspection: &Inspection) -> Option<Vec<u8>> {
+        let filter = inspection
+            .filter
+            .filter(|it| self.lexed.is(it.from, "LIKE") && it.to == it.from + 2)?;
+        Some(self.lexed.string(filter.from + 1, self.context))
+    }
+
+    /// Returns the query on `information_schema` that is equivalent to a SHOW statement, if the
+    /// statement lists the objects of all data sources.
+    pub(super) fn as_select(&self, inspection: &Inspection) -> Option<Written> {
+        let (lexed, kind, pattern) = (self.lexed, inspection.kind, self.pattern(inspection));
+        if self.is_elsewhere(inspection)
+            || self.planner.is_transparent && kind != Inspected::Databases
+        {
+            return None;
+        }
+        let own = |column: &str| format!("{column} = {}", string_literal(self.database.as_bytes()));
+        // The select list, the view, its condition, and the column to which LIKE applies.
+        let (items, view, condition, name) = match kind {
+            Inspected::Tables if inspection.filter.is_some() && pattern.is_none() => {
+                let title = identifier(&format!("Tables_in_{}", self.database));
+                let kind = if lexed.is(1, "FULL") {
+                    ", TABLE_TYPE AS Table_type"
+                } else {
+                    ""
+                };
+                (
+                    format!("TABLE_NAME AS {title}{kind}"),
+                    "TABLES",
+                    own("TABLE_SCHEMA"),
+                    "TABLE_NAME",
+                )
+            }
+            Inspected::TableStatus => {
+                let more = if self.planner.is_mariadb {
+                    MARIADB_TABLE_STATUS
+                } else {
+                    ""
+                };
+                (
+                    format!("{TABLE_STATUS}{more}"),
+                    "TABLES",
+                    own("TABLE_SCHEMA"),
+                    "TABLE_NAME",
+                )
+            }
+            Inspected::Triggers => (
+                format!("{TRIGGERS}, {CHARACTER_SETS}"),
+                "TRIGGERS",
+                own("TRIGGER_SCHEMA"),
+                "EVENT_OBJECT_TABLE",
+            ),
+            Inspected::Events => (
+                format!("{EVENTS}, {CHARACTER_SETS}"),
+                "EVENTS",
+                own("EVENT_SCHEMA"),
+                "EVENT_NAME",
+            ),
+            Inspected::Procedures | Inspected::Functions => {
+                let language = if self.planner.is_mariadb {
+                    ""
+                } else {
+                    "EXTERNAL_LANGUAGE AS Language, "
+                };
+                let items = format!(
+                    "ROUTINE_SCHEMA AS Db, ROUTINE_NAME AS Name, ROUTINE_TYPE AS Type, {language}{ROUTINES}, {CHARACTER_SETS}"
+                );
+                let kind = if kind == Inspected::Procedures {
+                    "PROCEDURE"
+                } else {
+                    "FUNCTION"
+                };
+                (
+                    items,
+                    "ROUTINES",
+                    format!("ROUTINE_TYPE = '{kind}'"),
+                    "ROUTINE_NAME",
+                )
+            }
+            Inspected::Databases => {
+                let suffix = pattern
+                    .as_ref()
+                    .map(|it| format!(" ({})", String::from_utf8_lossy(it)));
+                let title = identifier(&format!("Database{}", suffix.unwrap_or_default()));
+                (
+                    format!("SCHEMA_NAME AS {title}"),
+                    "SCHEMATA",
+                    "TRUE".to_owned(),
+                    "SCHEMA_NAME",
+                )
+            }
+            _ => return None,
+        };
+        let mut written = Written::default();
+        written.push(format!(
+            "SELECT * FROM (SELECT {items} FROM information_schema.{view} WHERE {condition}"
+        ));
+        let filter = inspection
+            .filter
+            .map(|span| &lexed.sql[lexed.bytes(span.from, span.to)]);
+        let is_like = inspection
+            .filter
+            .is_some_and(|span| lexed.is(span.from, "LIKE"));
+        match pattern.as_deref().and_then(only_match) {
+            // An equality lets the servers read a single table.
+            Some(text) if text.is_ascii() => {
+                written.push(format!(" AND {name} = {}", string_literal(&text)))
+            }
+            _ if is_like => written.push(
+                [
+                    format!(" AND {name} ").as_bytes(),
+                    filter.unwrap_or_default(),
+                ]
+                .concat(),
+            ),
+            _ => {}
+        }
+        written.push(") AS shown ");
+        written.push(filter.filter(|_| !is_like).unwrap_or_default());
+        written.push(if matches!(view, "ROUTINES" | "EVENTS") {
+            " ORDER BY 1, 2"
+        } else {
+            " ORDER BY 1"
+        });
+        Some(written)
+    }
+
+    pub(super) fn inspect(&self, inspection: &Inspection) -> Result<Plan, Rejection> {
+        let mut edits = self.session_edits()?;
+        let is_elsewhere = self.is_elsewhere(inspection);
+        if let Some(span) = inspection.database.filter(|_| !is_elsewhere) {
+            edits.push(Edit::replace(self.lexed.bytes(span.from, span.to), ""));
+        }
+        if inspection.kind == Inspected::Tables
+            && !is_elsewhere
+            && (inspection.filter.is_none() || self.pattern(inspection).is_some())
+        {
+            return Ok(self.show_tables(inspection, edits));
+        }
+        let (mut source, mut merge) = (self.rules.default_source, Merge::Pass);
+        if let Some(table) = inspection.table.filter(|_| !is_elsewhere) {
+            let physical;
+            (source, physical) = self.physical_tables(table).swap_remove(0);
+            edits.extend(self.name_edit(table, physical));
+            if inspection.kind != Inspected::Columns && !self.planner.names.is_empty() {
+                let described = Some(self.planner.names.clone());
+                merge = Merge::Rows(Arc::new(RowMerge {
+                    described,
+                    ..RowMerge::default()
+                }));
+            }
+        }
+        Ok(self.run(
+            vec![self.part(source, self.edited(edits))],
+            merge,
+            Access::Read,
+        ))
+    }
+
+    /// Plans SHOW TABLES for all data sources, showing the shards of a table under its logical
+    /// name.
+    fn show_tables(&self, inspection: &Inspection, mut edits: Vec<Edit>) -> Plan {
+        let mut merge = RowMerge {
+            renames_values: true,
+            ..RowMerge::default()
+        };
+        let mut title = format!("Tables_in_{}", self.database);
+        if let (Some(filter), Some(pattern)) = (inspection.filter, self.pattern(inspection)) {
+            // The pattern applies to logical names, which the servers do not have, so the merger
+            // evaluates it.
+
+            title = format!("{title} ({})", String::from_utf8_lossy(&pattern));
+            merge.like = Some(pattern);
+            edits.push(Edit::replace(self.lexed.bytes(filter.from, filter.to), ""));
+        }
+        merge.names.push((At::Start(0), title.into_bytes()));
+        for table in &self.rules.tables {
+            for node in &table.nodes {
+                merge
+                    .tables
+                    .push((node.table.to_string(), table.name.clone()));
+            }
+        }
+        let written = self.edited(edits);
+        let parts = (0..self.rules.sources.len()).map(|source| self.part(source, written.clone()));
+        let parts: Vec<Part> = parts.collect();
+        self.run(parts, Merge::Rows(Arc::new(merge)), Access::Read)
+    }
+}

@@ -1,0 +1,198 @@
+//! Planning of a query that runs on its shards.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::place::Shard;
+use super::{Request, SourceStatement, select};
+use crate::merge::RowMerge;
+use crate::names::{MemberKind, Names, Role};
+use crate::rewrite::{Edit, Rewriter, Written, table_edits};
+use crate::syntax::{Body, Item, ItemValue, Query, Span};
+use crate::{Access, FoundRows, Merge, Plan, Rejection};
+
+/// Rewritten statements with their data source indexes, and the merge for their rows.
+pub(super) type Parts = (Vec<(usize, Written)>, Option<RowMerge>);
+
+fn has_limit(query: &Query) -> bool {
+    query.limit.is_some()
+        || matches!(&query.first, Body::Query(inner) if query.others.is_empty() && has_limit(inner))
+}
+
+impl<'a> Request<'a> {
+    /// Returns the query with `sql_select_limit` as its LIMIT, if that setting applies to it.
+    pub(super) fn with_select_limit(&self, query: &Query) -> Option<Written> {
+        let limit = self.context.select_limit.filter(|_| !has_limit(query))?;
+        let end = self.lexed.bytes(0, query.limit_at).end;
+        let mut written = Written::default();
+        written.push(&self.lexed.sql[..end]);
+        written.push(format!(" LIMIT {limit} "));
+        written.push(&self.lexed.sql[end..self.lexed.end]);
+        Some(written)
+    }
+
+    /// Returns the source of the value of FOUND_ROWS() after a query.
+    pub(super) fn found_rows(&self, query: &Query) -> FoundRows {
+        if self.effects.counts_rows {
+            return FoundRows::OnServer;
+        }
+        let limit = query.limit.filter(|limit| limit.offset.is_some());
+        let offset = limit
+            .and_then(|limit| self.limit(limit).ok())
+            .map_or(0, |(offset, _)| offset);
+        FoundRows::Sent { offset }
+    }
+
+    /// Returns the edits that add aliases to rewritten select items, because a column without an
+    /// alias is named after its text.
+    fn titles(&self, names: &Names<'_, '_>, query: &Query) -> Vec<(usize, Edit)> {
+        let is_sharded = |member: usize| matches!(names.members[member].kind, MemberKind::Table { place, .. } if place.is_sharded());
+        let has_mention = |span: Span| {
+            names
+                .mentions
+                .iter()
+                .any(|it| span.contains(it.name.name) && is_sharded(it.member))
+        };
+        self.titles_where(query, &has_mention)
+    }
+
+    /// Returns the edits that add aliases to the select items whose tokens satisfy `is_rewritten` or
+    /// refer to a session value, each with the start of its item.
+    pub(super) fn titles_where(
+        &self,
+        query: &Query,
+        is_rewritten: &dyn Fn(Span) -> bool,
+    ) -> Vec<(usize, Edit)> {
+        let select = match &query.first {
+            Body::Select(select) => select,
+            Body::Query(query) => return self.titles_where(query, is_rewritten),
+        };
+        let changes = |item: &&Item| {
+            let is_plain = item.column().is_some() || matches!(item.value, ItemValue::All(_));
+            let has_value = || {
+                self.effects
+                    .values
+                    .iter()
+                    .any(|(span, _)| item.span.contains(span.from))
+            };
+            item.alias.is_none() && !is_plain && (is_rewritten(item.span) || has_value())
+        };
+        let title = |item: &Item| {
+            let range = self.lexed.bytes(item.span.from, item.span.to);
+            let text = String::from_utf8_lossy(&self.lexed.sql[range.clone()]).into_owned();
+            let text = format!(" AS `{}`", text.replace('`', "``"));
+            (range.start, Edit::replace(range.end..range.end, text))
+        };
+        select.items.iter().filter(changes).map(title).collect()
+    }
+
+    pub(super) fn query(&self, query: &'a Query) -> Result<Plan, Rejection> {
+        let access = if query.locks {
+            Access::Lock
+        } else {
+            Access::Read
+        };
+        let (parts, merge) = if query.others.is_empty() {
+            self.parts(query, 0..self.lexed.end)?
+        } else {
+            self.union(query)?
+        };
+        let parts = parts
+            .into_iter()
+            .map(|(source, written)| self.part(source, written));
+        let merge = merge.map_or(Merge::Pass, |merge| Merge::Rows(Arc::new(merge)));
+        Ok(Plan {
+            found_rows: self.found_rows(query),
+            ..self.run(parts.collect(), merge, access)
+        })
+    }
+
+    /// Rewrites the query in `range` for each shard, and returns the merge if there are several.
+    pub(super) fn parts(&self, query: &'a Query, range: Range<usize>) -> Result<Parts, Rejection> {
+        let mut names = self.names();
+        names.query(query, None, Role::Top);
+        let placement = self.place(&names)?;
+        let mut edits = self.session_edits()?;
+        let titles = self.titles(&names, query);
+        if placement.parts.len() == 1 {
+            edits.extend(titles.into_iter().map(|(_, edit)| edit));
+            let rewriter = Rewriter::new(self.lexed, table_edits(&names), edits);
+            let shard = &placement.parts[0];
+            let name = |member: usize| shard.table(self, &names, member);
+            return Ok((vec![(shard.source, rewriter.write(range, &name))], None));
+        }
+        if self.effects.sets_variables || self.effects.takes_lock || self.effects.sets_last_id {
+            return Err(Rejection::unsupported(
+                "a statement across shards cannot set a user variable or LAST_INSERT_ID(), or call GET_LOCK",
+                "Add a condition on the shard key, or keep the value in the application",
+            ));
+        }
+        let merging = select::merging(self, &names, query, &placement)?;
+        // Select items that are replaced entirely already have their names.
+        let is_free = |start: usize| {
+            let mut edits = merging.edits.iter();
+            !edits.any(|edit| edit.range.start == start && !edit.range.is_empty())
+        };
+        let titles = titles.into_iter().filter(|(start, _)| is_free(*start));
+        edits.extend(titles.map(|(_, edit)| edit));
+        edits.extend(merging.edits);
+        let rewriter = Rewriter::new(self.lexed, table_edits(&names), edits);
+        let may_unite = merging.may_unite && !self.explains;
+        let last = self.lexed.bytes(0, self.lexed.tokens.len()).end;
+        let range = if may_unite {
+            range.start..range.end.min(last)
+        } else {
+            range
+        };
+        let mut parts: Vec<(usize, Written)> = Vec::with_capacity(placement.parts.len());
+        for shard in &placement.parts {
+            let name = |member: usize| shard.table(self, &names, member);
+            let is_beside = |part: &&mut (usize, Written)| may_unite && part.0 == shard.source;
+            match parts.iter_mut().find(is_beside) {
+                Some((_, written)) => {
+                    written.sql.extend(b" UNION ALL ");
+                    rewriter.write_range(range.clone(), &name, written);
+                }
+                None => parts.push((shard.source, rewriter.write(range.clone(), &name))),
+            }
+        }
+        let mut merge = merging.merge;
+        // The merged result uses the column definitions of the first part.
+        merge.tables = self.physical_names(&names, &placement.parts[0]);
+        Ok((parts, Some(merge)))
+    }
+
+    fn physical_names(&self, names: &Names<'_, '_>, shard: &Shard) -> Vec<(String, String)> {
+        let name = |(member, table): (usize, usize)| {
+            let physical = shard.table(self, names, member)?;
+            Some((physical.to_string(), self.rules.tables[table].name.clone()))
+        };
+        names.sharded().filter_map(name).collect()
+    }
+
+    /// Rewrites a query for an arbitrary shard, from which its result columns can be obtained.
+    pub(super) fn describe(&self, query: &'a Query) -> Result<Option<SourceStatement>, Rejection> {
+        let found = self.on_any_shard(query, 0..self.lexed.end, None)?;
+        let part = found.map(|(source, written)| self.part(source, written));
+        Ok(part.map(|part| (part.source, part.sql)))
+    }
+
+    /// Rewrites the query in `range` for a shard that has all of its tables, if there is one.
+    /// `source` restricts the search to one data source.
+    pub(super) fn on_any_shard(
+        &self,
+        query: &'a Query,
+        range: Range<usize>,
+        source: Option<usize>,
+    ) -> Result<Option<(usize, Written)>, Rejection> {
+        let mut names = self.names();
+        names.query(query, None, Role::Top);
+        let mut edits = self.session_edits()?;
+        edits.extend(self.titles(&names, query).into_iter().map(|(_, edit)| edit));
+        let rewriter = Rewriter::new(self.lexed, table_edits(&names), edits);
+        Ok(self.any_shard(&names, source).map(|shard| {
+            let name = |member: usize| shard.table(self, &names, member);
+            (shard.source, rewriter.write(range, &name))
+        }))
+    }
+}
