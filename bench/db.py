@@ -311,7 +311,7 @@ def latency(bench: Bench, port: int) -> None:
 
 
 def memory(bench: Bench) -> None:
-    """What the proxy takes: idle, for an idle client, and while it sorts."""
+    """Measures the proxy's memory when idle, per idle client, and while it sorts or joins."""
     port, pid = bench.diwan("sorted")
     idle = rss_kb(pid)
     clients = [log_in(port) for _ in range(IDLE_CLIENTS)]
@@ -323,14 +323,19 @@ def memory(bench: Bench) -> None:
         rows = f"SELECT seq * {SORTED_SHARDS} + {shard}, LPAD(HEX(seq), 20, '0') FROM seq_0_to_{SORTED_ROWS // SORTED_SHARDS - 1}"
         bench.client(BASE_PORT + 1, f"INSERT INTO big {rows}", f"part_{shard}")
     command = ["mariadb", "--no-defaults", "-h", "127.0.0.1", "-P", str(port), "-u", USER, f"-p{PASSWORD}", "--quick", "-N", "bank"]
-    reader = subprocess.Popen([*command, "-e", "SELECT id, name FROM big ORDER BY name, id"], stdout=subprocess.DEVNULL)
-    most, began = 0, time.monotonic()
-    while reader.poll() is None:
-        most = max(most, rss_kb(pid))
-        time.sleep(0.05)
-    took = time.monotonic() - began
-    sorting = f"sorting {SORTED_ROWS:,} rows {most / 1024:.1f} MB ({took:.0f} s)"
-    print(f"\nresident: idle {idle / 1024:.1f} MB, an idle client {of_client:.1f} KB, {sorting}")
+    print(f"\nresident: idle {idle / 1024:.1f} MB, an idle client {of_client:.1f} KB")
+    # Each side of the join copies half of the rows, and no row is in the shard of its partner.
+    half = SORTED_ROWS // 2
+    join = f"SELECT a.id, b.name FROM big a JOIN big b ON b.id = a.id + {half + 1} WHERE a.id < {half} AND b.id >= {half}"
+    for name, sql in {"sorting": "SELECT id, name FROM big ORDER BY name, id", "joining": join}.items():
+        reader = subprocess.Popen([*command, "-e", sql], stdout=subprocess.DEVNULL)
+        most, began = 0, time.monotonic()
+        while reader.poll() is None:
+            most = max(most, rss_kb(pid))
+            time.sleep(0.05)
+        if reader.returncode:
+            sys.exit(f"{name} has failed")
+        print(f"{name} {SORTED_ROWS:,} rows: {most / 1024:.1f} MB ({time.monotonic() - began:.0f} s)", flush=True)
 
 
 def main() -> None:

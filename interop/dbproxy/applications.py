@@ -43,7 +43,8 @@ def flyway_hibernate_mybatis_plus_and_seata():
         settings = Path(directory, "node.toml")
         settings.write_text(f'node = "{node}"\nadmin = "{admin}"\ndata = "{directory}/data"\n[tx]\nlisten = "{coordinator}"\nhttp = "{console}"\n')
         others = [f"--no-{role}" for role in ("registry", "saga", "config", "job", "quota", "mq", "observe")]
-        with subprocess.Popen([options.diwan, "server", "--config", settings, *others], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
+        command = [options.diwan, "server", "--config", settings, *others]
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
             try:
                 java = ["java", *os.environ.get("QUICK_JVM", "").split(), "-cp", f"{HERE}/target/*:{HERE}/target/lib/*"]
                 compare([*java, "Shop", coordinator, *PORTS])

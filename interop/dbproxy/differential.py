@@ -63,7 +63,10 @@ class Pair:
             self.same(sql, **more)
 
 
-def scenario(configuration=data_sources() + RULES, arguments=()):
+SHARDED = data_sources() + RULES
+
+
+def scenario(configuration=SHARDED, arguments=()):
     """Turns a function into a check that starts with filled tables. It receives a function that opens sessions."""
 
     def decorate(body):
@@ -323,7 +326,8 @@ def same_metadata(pair):
         SELECT INDEX_SCHEMA, TABLE_NAME, INDEX_NAME, COLUMN_NAME FROM information_schema.STATISTICS WHERE TABLE_SCHEMA {own}
         SELECT * FROM information_schema.KEY_COLUMN_USAGE WHERE TABLE_SCHEMA {own}
         SELECT * FROM information_schema.REFERENTIAL_CONSTRAINTS WHERE CONSTRAINT_SCHEMA {own}
-        SELECT * FROM information_schema.TABLE_CONSTRAINTS JOIN information_schema.CHECK_CONSTRAINTS c USING (CONSTRAINT_NAME, CONSTRAINT_SCHEMA) WHERE c.CONSTRAINT_SCHEMA {own}
+        SELECT * FROM information_schema.TABLE_CONSTRAINTS JOIN information_schema.CHECK_CONSTRAINTS c \
+            USING (CONSTRAINT_NAME, CONSTRAINT_SCHEMA) WHERE c.CONSTRAINT_SCHEMA {own}
         SHOW CREATE TABLE u
         SHOW FULL COLUMNS FROM u
     """)

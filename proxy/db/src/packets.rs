@@ -112,7 +112,11 @@ impl Packets {
                     return Ok(std::mem::take(&mut self.begun).freeze());
                 }
             }
-            self.input.reserve(READ_BYTES);
+            // While earlier payloads are in use, fill the rest of the buffer before allocating one.
+            let free = self.input.capacity() - self.input.len();
+            if !self.input.try_reclaim(READ_BYTES) && free < READ_BYTES / 4 {
+                self.input.reserve(READ_BYTES);
+            }
             if self.stream.read_buf(&mut self.input).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }

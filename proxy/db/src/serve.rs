@@ -8,7 +8,7 @@ use std::time::Duration;
 use diwan_mysql::{Commands, Done, Greeting};
 use diwan_net::{ServerTls, Workers};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::Settings;
@@ -157,26 +157,37 @@ impl Proxy {
         loop {
             let permit = free.clone().acquire_owned().await;
             let accepted = listener.accept().await;
-            let begun = accepted.and_then(|(client, peer)| {
-                let (proxy, client, workers) = (self.clone(), client.into_std()?, Workers::shared()?);
-                let counters = proxy.counters.clone();
-                counters.open.fetch_add(1, Relaxed);
-                workers.spawn_connection(async move |core| {
-                    let attended = tokio::spawn(async move { proxy.attend(client, peer, core).await });
-                    if let Err(error) = attended.await {
-                        tracing::error!(%peer, %error, "session closed because of an internal proxy error");
-                        counters.defects.fetch_add(1, Relaxed);
-                    }
-                    counters.open.fetch_sub(1, Relaxed);
-                    drop(permit);
-                });
-                Ok(())
-            });
+            let begun =
+                accepted.and_then(|(client, peer)| self.spawn_session(client, peer, permit.ok()));
             if let Err(error) = begun {
                 tracing::warn!(%error, "failed to accept a connection");
                 sleep(PAUSE).await;
             }
         }
+    }
+
+    /// Starts a session on a worker. An async function is compiled with its caller's crate, so this
+    /// plain function keeps the session's code here, where it is optimised for speed.
+    #[inline(never)]
+    fn spawn_session(
+        &self,
+        client: tokio::net::TcpStream,
+        peer: SocketAddr,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> std::io::Result<()> {
+        let (proxy, client, workers) = (self.clone(), client.into_std()?, Workers::shared()?);
+        let counters = proxy.counters.clone();
+        counters.open.fetch_add(1, Relaxed);
+        workers.spawn_connection(async move |core| {
+            let attended = tokio::spawn(async move { proxy.attend(client, peer, core).await });
+            if let Err(error) = attended.await {
+                tracing::error!(%peer, %error, "session closed because of an internal proxy error");
+                counters.defects.fetch_add(1, Relaxed);
+            }
+            counters.open.fetch_sub(1, Relaxed);
+            drop(permit);
+        });
+        Ok(())
     }
 
     /// Waits until the decision log fails and returns the reason. The process must then exit; the

@@ -36,7 +36,7 @@ struct Record<'a> {
     sql: &'a [u8],
 }
 
-/// Returns a short hash of a text, ignoring the length of its whitespace.
+/// Returns a short hash of some words, ignoring the whitespace between them.
 fn fingerprint<'a>(words: impl Iterator<Item = &'a [u8]>) -> String {
     let words: Vec<&[u8]> = words.filter(|word| !word.is_empty()).collect();
     hex::encode(&digest(&SHA256, &words.join(&b' ')).as_ref()[..8])

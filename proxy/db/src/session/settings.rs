@@ -175,13 +175,13 @@ impl Session {
     }
 
     async fn set_on_server(&mut self, assignments: &[&Assignment]) -> Result<Done, CommandError> {
-        let texts: Vec<&[u8]> = assignments
+        let clauses: Vec<&[u8]> = assignments
             .iter()
             .map(|assignment| &assignment.sql[..])
             .collect();
         let (source, sql) = (
             self.any_source(),
-            joined(&[b"SET ", &texts.join(&b", "[..])[..]]),
+            joined(&[b"SET ", &clauses.join(&b", "[..])[..]]),
         );
         let done = self.tell_server(source, &sql).await?;
         if done.warnings > 0 {
