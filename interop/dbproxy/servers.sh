@@ -20,7 +20,7 @@ database() {
     fi
     mkdir -p "$data.tmp" && cp -a "$tools/mysql/empty" "$data" || return
     "$MYSQLD" --no-defaults --datadir="$data" --tmpdir="$data.tmp" --user="$(id -un)" --bind-address=127.0.0.1 --port="$port" \
-        --socket="$data/sock" --pid-file="$data/pid" --mysqlx=OFF --skip-log-bin --innodb-buffer-pool-size=64M \
+        --socket="$data/sock" --pid-file="$data/pid" --mysqlx=OFF --skip-log-bin --local-infile --innodb-buffer-pool-size=64M \
         --innodb-redo-log-capacity=8M --innodb-doublewrite=OFF >"$data.log" 2>&1 &
     for _ in $(seq 600); do
         "$MYSQL_PROGRAMS/mysql" --no-defaults --socket="$data/sock" -u root -e "SELECT 1" >/dev/null 2>&1 && return

@@ -171,7 +171,7 @@ impl Proxy {
     #[inline(never)]
     fn spawn_session(
         &self,
-        client: tokio::net::TcpStream,
+        client: TcpStream,
         peer: SocketAddr,
         permit: Option<OwnedSemaphorePermit>,
     ) -> std::io::Result<()> {

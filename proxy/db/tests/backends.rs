@@ -147,12 +147,17 @@ fn a_server_that_becomes_read_only_tears_no_transaction() {
         text.replace("username: root", "username: teller")
     });
     let mut client = running.client();
-    // The branch is prepared, so it commits as soon as the server is writable again.
+    // The branch is prepared. MySQL commits it now, and MariaDB when it is writable again.
     transfer(&mut client);
     root.ok("SET GLOBAL read_only = ON");
-    assert_eq!(client.ok("COMMIT").done.warnings, 1);
-    assert!(client.text("SHOW WARNINGS").contains("ds_1"));
-    assert_eq!(client.text(BALANCES), "90, 100");
+    let warnings = client.ok("COMMIT").done.warnings;
+    if is_mysql() {
+        assert_eq!((warnings, &*client.text(BALANCES)), (0, "90, 110"));
+    } else {
+        assert_eq!(warnings, 1);
+        assert!(client.text("SHOW WARNINGS").contains("ds_1"));
+        assert_eq!(client.text(BALANCES), "90, 100");
+    }
     assert_eq!(client.error("INSERT INTO account VALUES (3, 100)"), 1290);
     root.ok("SET GLOBAL read_only = OFF");
     let began = Instant::now();

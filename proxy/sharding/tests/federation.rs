@@ -45,6 +45,23 @@ fn the_filtered_table_is_read_first_and_supplies_the_keys() {
 }
 
 #[test]
+fn the_columns_of_a_join_have_an_index() {
+    for join in [
+        "ON e.id = a.id + 1",
+        "ON (e.id = a.id AND owner = 'x') OR (e.id = a.id AND amount = 1)",
+        "ON e.id BETWEEN a.id AND a.id + 2",
+        "USING (id)",
+    ] {
+        let sql = format!("SELECT amount FROM account a JOIN entry e {join}");
+        let federation = bank().federate(sql.as_bytes(), &[], &Context::default(), true);
+        let fragments = federation.unwrap().unwrap().fragments;
+        let entry = fragments.iter().find(|it| it.origin == "entry").unwrap();
+        let create = String::from_utf8_lossy(&entry.create.sql);
+        assert!(create.ends_with(", KEY (`id`))"), "{join}: {create}");
+    }
+}
+
+#[test]
 fn an_outer_join_reduces_only_its_nullable_side() {
     assert_eq!(
         steps(

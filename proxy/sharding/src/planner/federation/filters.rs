@@ -59,6 +59,8 @@ pub(super) struct Filters<'s> {
     /// Pairs of a member and a condition that its needed rows satisfy.
     pub conditions: Vec<(usize, &'s Expression)>,
     pub edges: Vec<Edge>,
+    /// The columns that are compared with values of other members, and so need an index.
+    pub compared: Vec<Place>,
 }
 
 fn conjuncts<'s>(condition: &'s Expression, all: &mut Vec<&'s Expression>) {
@@ -169,6 +171,7 @@ impl<'s> Analysis<'_, 's> {
             for condition in all {
                 let mut member = None;
                 if !self.is_local(condition, block, &mut member) {
+                    self.add_compared(condition, block, &mut filters.compared);
                     filters
                         .edges
                         .extend(self.edges(condition, block, scope).into_iter().flatten());
@@ -180,6 +183,37 @@ impl<'s> Analysis<'_, 's> {
             }
         }
         filters
+    }
+
+    /// Collects the columns for which a server could use an index to evaluate a join condition.
+    fn add_compared(&self, condition: &Expression, block: usize, all: &mut Vec<Place>) {
+        if self.is_local(condition, block, &mut None) {
+            return;
+        }
+        for child in condition.children() {
+            match (&condition.kind, &child.kind) {
+                (ExpressionKind::And(_) | ExpressionKind::Or(_), _) => {
+                    self.add_compared(child, block, all)
+                }
+                (
+                    ExpressionKind::Compare(..)
+                    | ExpressionKind::In(_)
+                    | ExpressionKind::Between(_),
+                    ExpressionKind::Column(column),
+                ) => all.extend(self.resolve(block, column)),
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns whether a column has a name that a USING clause lists.
+    pub(super) fn is_in_using(&self, name: &str) -> bool {
+        let lexed = self.request.lexed;
+        let starts =
+            (0..lexed.tokens.len()).filter(|&at| lexed.is(at, "USING") && lexed.is(at + 1, "("));
+        let mut listed =
+            starts.flat_map(|at| (at + 2..lexed.tokens.len()).take_while(|&at| !lexed.is(at, ")")));
+        listed.any(|at| lexed.is_identifier(at) && lexed.name(at).eq_ignore_ascii_case(name))
     }
 
     /// Returns both directions of a condition of the form `a.x = b.y`.

@@ -274,9 +274,9 @@ impl<'s> Analysis<'_, 's> {
         let needed = self.needed_columns(member, columns);
         let is_joined = |column: &&&Column| {
             filters
-                .edges
-                .iter()
-                .any(|edge| edge.own == (member, column.name.to_lowercase()))
+                .compared
+                .contains(&(member, column.name.to_lowercase()))
+                || self.is_in_using(&column.name)
         };
         let indexes = needed
             .iter()
