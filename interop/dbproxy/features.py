@@ -3,6 +3,7 @@
 import os
 import subprocess
 import threading
+import time
 import urllib.error
 import urllib.request
 from contextlib import suppress
@@ -130,6 +131,18 @@ def a_join_is_explained_and_bounded():
         assert run(client, JOIN + " WHERE c.id < 2") == [(20, 40)]
 
 
+def a_shard_waits_until_its_result_is_read():
+    recreate("shop_0", "shop_1")
+    run(root, "SET GLOBAL net_write_timeout = 1")
+    try:
+        with proxy(data_sources() + RULES + USERS), fill().cursor(pymysql.cursors.SSCursor) as cursor:
+            cursor.execute("SELECT REPEAT('x', 300000) FROM orders")
+            time.sleep(3)
+            assert sum(1 for _ in cursor.fetchall_unbuffered()) == 200
+    finally:
+        run(root, "SET GLOBAL net_write_timeout = DEFAULT")
+
+
 def connections(condition):
     return run(root, f"SELECT ID FROM information_schema.PROCESSLIST WHERE ID <> CONNECTION_ID() AND {condition}")
 
@@ -221,6 +234,7 @@ main(
         users_see_only_their_logical_databases,
         session_variables_of_the_url_apply,
         a_join_is_explained_and_bounded,
+        a_shard_waits_until_its_result_is_read,
         a_killed_client_or_proxy_leaves_nothing,
         ddl_is_completed_after_the_proxy_is_killed,
         a_dump_restores_into_shards_and_into_one_database,

@@ -21,8 +21,9 @@ use crate::login::{LoginError, enter, greeted};
 use crate::packets::{MESSAGE_BYTES_MAX, Packets};
 
 /// Statement that enables session state tracking, so that the server reports changes of variables,
-/// schema and transaction state.
-const TRACK: &[u8] = b"SET SESSION session_track_system_variables = '*', session_track_schema = ON, session_track_transaction_info = 'STATE'";
+/// schema and transaction state. It also makes the server wait for an hour instead of a minute for
+/// its result to be read, because the proxy may read the results of other shards first.
+const TRACK: &[u8] = b"SET SESSION net_write_timeout = 3600, session_track_system_variables = '*', session_track_schema = ON, session_track_transaction_info = 'STATE'";
 
 /// Statement without which MySQL rejects temporary tables in an XA transaction. It requires the
 /// SESSION_VARIABLES_ADMIN privilege, and everything else works without it.
@@ -235,12 +236,8 @@ impl Backend {
     }
 
     async fn initialise(&mut self) -> Result<(), BackendError> {
-        let all: Vec<Vec<u8>> = self
-            .initial_variables
-            .iter()
-            .cloned()
-            .chain([TRACK.to_vec()])
-            .collect();
+        let mut all = vec![TRACK.to_vec()];
+        all.extend(self.initial_variables.clone());
         self.control(&all).await?;
         if let Err(error @ BackendError::Lost { .. }) = self.control(&[KEEP_BRANCHES]).await {
             return Err(error);
