@@ -159,7 +159,7 @@ def a_killed_client_or_proxy_leaves_nothing():
 
             def join():
                 with suppress(pymysql.Error):
-                    run(client, JOIN + " WHERE SLEEP(0.01 + 0 * c.id * o.id) = 0")
+                    run(client, JOIN + " WHERE SLEEP(IF(c.id + o.id = 0, 30, 0)) = 0")
 
             threading.Thread(target=join).start()
             joining = "INFO LIKE '%diwan_fragment%SLEEP%'"

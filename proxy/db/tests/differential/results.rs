@@ -3,7 +3,7 @@
 //! The exact type of a computed column depends on whether the server's plan uses a temporary table,
 //! so such columns only need the same family of types and the same values.
 
-use diwan_mysql::read_binary_row;
+use diwan_mysql::{read_binary_row, read_text_row};
 use diwan_sharding::{Column, Format};
 
 use crate::support::{QueryResult, is_mysql};
@@ -48,13 +48,16 @@ fn decode(columns: &[Column], payload: &[u8]) -> Vec<String> {
 }
 
 fn rows(result: &QueryResult, format: Format) -> Vec<Vec<String>> {
-    let mut rows = match format {
-        Format::Text => result.rows.clone(),
-        Format::Binary => {
-            let decoded = |payload: &Vec<u8>| decode(&result.columns, payload);
-            result.binary.iter().map(decoded).collect()
-        }
+    let text = |value: Option<&[u8]>| value.unwrap_or(b"NULL").escape_ascii().to_string();
+    let decoded = |payload: &Vec<u8>| match format {
+        Format::Text => read_text_row(payload)
+            .unwrap()
+            .into_iter()
+            .map(text)
+            .collect(),
+        Format::Binary => decode(&result.columns, payload),
     };
+    let mut rows: Vec<Vec<String>> = result.payloads.iter().map(decoded).collect();
     // MySQL pads the result of CASE to its declared scale only in a temporary table.
     for (at, column) in result.columns.iter().enumerate() {
         if is_mysql() && column.kind == DECIMAL && column.name.starts_with(b"CASE") {

@@ -19,8 +19,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct QueryResult {
     /// Row values, with the string `NULL` for NULL.
     pub rows: Vec<Vec<String>>,
-    /// The payloads of the rows, if they are in the binary format.
-    pub binary: Vec<Vec<u8>>,
+    /// The rows as they were received.
+    pub payloads: Vec<Vec<u8>>,
     pub columns: Vec<Column>,
     pub done: Done,
 }
@@ -205,10 +205,7 @@ impl Client {
             };
             // Binary rows start with a zero byte. Tests compare them without decoding.
             let row = match payload.first() {
-                Some(0) => {
-                    answer.binary.push(payload.clone());
-                    vec![format!("{payload:?}")]
-                }
+                Some(0) => vec![format!("{payload:?}")],
                 _ => read_text_row(&payload)
                     .unwrap()
                     .into_iter()
@@ -216,6 +213,7 @@ impl Client {
                     .collect(),
             };
             answer.rows.push(row);
+            answer.payloads.push(payload);
         }
     }
 
