@@ -120,6 +120,15 @@ async fn control_all(lanes: &mut [Lane], sql: &str) -> Result<(), BackendError> 
     outcome
 }
 
+/// Runs an internal statement on all lanes, and closes each connection on which it fails.
+async fn control_or_close(lanes: &mut [Lane], sql: &str) {
+    for lane in lanes {
+        if lane.held.backend.control(&[sql]).await.is_err() {
+            lane.held.backend.close();
+        }
+    }
+}
+
 impl Session {
     /// Runs queries with few rows and returns their responses.
     pub(super) async fn read_all(
@@ -191,19 +200,9 @@ impl Session {
             responses(outcomes)
         };
         if outcome.is_err() && has_savepoint {
-            for lane in lanes {
-                // A partial statement must not be committed. Closing the connection prevents the
-                // transaction from committing.
-                if lane
-                    .held
-                    .backend
-                    .control(&[format!("ROLLBACK TO SAVEPOINT {SAVEPOINT}")])
-                    .await
-                    .is_err()
-                {
-                    lane.held.backend.close();
-                }
-            }
+            // A partial statement must not be committed. Closing the connection prevents the
+            // transaction from committing.
+            control_or_close(lanes, &format!("ROLLBACK TO SAVEPOINT {SAVEPOINT}")).await;
         }
         outcome
     }
@@ -249,16 +248,8 @@ impl Session {
             }
             Err(error) => Err(error),
         };
+        control_or_close(lanes, "SET timestamp = DEFAULT").await;
         for lane in lanes {
-            if lane
-                .held
-                .backend
-                .control(&["SET timestamp = DEFAULT"])
-                .await
-                .is_err()
-            {
-                lane.held.backend.close();
-            }
             lane.held.backend.changed.clear();
         }
         outcome

@@ -43,12 +43,12 @@ const PURE_FUNCTIONS: [&str; 32] = [
 ];
 
 /// A member and the lower-case name of one of its columns.
-pub(super) type Place = (usize, String);
+pub(super) type MemberColumn = (usize, String);
 
 /// An equality between columns of two members.
 pub(super) struct Edge {
-    pub own: Place,
-    pub other: Place,
+    pub own: MemberColumn,
+    pub other: MemberColumn,
     /// Whether the query needs only those rows of `own` that have a match in `other`.
     pub reduces: bool,
 }
@@ -60,7 +60,7 @@ pub(super) struct Filters<'s> {
     pub conditions: Vec<(usize, &'s Expression)>,
     pub edges: Vec<Edge>,
     /// The columns that are compared with values of other members, and so need an index.
-    pub compared: Vec<Place>,
+    pub compared: Vec<MemberColumn>,
 }
 
 fn conjuncts<'s>(condition: &'s Expression, all: &mut Vec<&'s Expression>) {
@@ -90,7 +90,7 @@ fn are_alike(one: &schema::Column, other: &schema::Column) -> bool {
 
 impl<'s> Analysis<'_, 's> {
     /// Resolves a column only if no other member could provide it.
-    fn resolve(&self, block: usize, column: &Column) -> Option<Place> {
+    fn resolve(&self, block: usize, column: &Column) -> Option<MemberColumn> {
         let names = &self.names;
         let (member, name) = names.column(block, column)?;
         let neighbours = (0..names.members.len())
@@ -186,7 +186,7 @@ impl<'s> Analysis<'_, 's> {
     }
 
     /// Collects the columns for which a server could use an index to evaluate a join condition.
-    fn add_compared(&self, condition: &Expression, block: usize, all: &mut Vec<Place>) {
+    fn add_compared(&self, condition: &Expression, block: usize, all: &mut Vec<MemberColumn>) {
         if self.is_local(condition, block, &mut None) {
             return;
         }
@@ -229,7 +229,7 @@ impl<'s> Analysis<'_, 's> {
         let (one, other) = (self.resolve(block, one)?, self.resolve(block, other)?);
         let definitions = [&one, &other].map(|(member, name)| self.names.definition(*member, name));
         let is_usable = matches!(definitions, [Some(one), Some(other)] if are_alike(one, other));
-        let edge = |own: &Place, other: &Place| Edge {
+        let edge = |own: &MemberColumn, other: &MemberColumn| Edge {
             reduces: is_usable && self.may_reduce(own.0, block, scope, true),
             own: own.clone(),
             other: other.clone(),
