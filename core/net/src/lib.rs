@@ -50,6 +50,6 @@ pub use server::{LateAnswers, Released, Server, ServerOptions, WithoutTls, liste
 pub use session::{HandOver, Protocol, ProtocolWorker, Received, Recognition, Serving, Session};
 pub use socket::Socket;
 pub use stats::Stats;
-pub use tls::{ClientAuth, ClientTls, Pem, ServerTls, TlsError, check_issuer, read_pem};
+pub use tls::{ClientAuth, ClientTls, Curves, Pem, ServerTls, TlsError, check_issuer, read_pem};
 pub use tokio_rustls::server::TlsStream;
 pub use workers::Workers;

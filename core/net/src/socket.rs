@@ -2,7 +2,9 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
@@ -87,6 +89,13 @@ impl Socket {
     /// Returns true for a TLS connection, which cannot be transferred to another process.
     pub fn is_tls(&self) -> bool {
         matches!(self.stream, Stream::Tls(_))
+    }
+
+    /// Makes the kernel probe the peer after `idle` without traffic, so that a peer that has vanished
+    /// is detected. It has no effect on a Unix socket.
+    pub fn set_keepalive(&self, idle: Duration) {
+        let keepalive = TcpKeepalive::new().with_time(idle).with_interval(idle / 4);
+        let _ = SockRef::from(self.stream.tcp()).set_tcp_keepalive(&keepalive);
     }
 
     /// Returns the bytes that were received but not yet read.

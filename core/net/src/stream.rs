@@ -16,13 +16,16 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    /// Selects whether closing the socket resets the connection and discards unsent data.
-    pub(crate) fn set_reset_on_close(&self, resets: bool) -> io::Result<()> {
-        let socket = match self {
+    pub(crate) fn tcp(&self) -> &TcpStream {
+        match self {
             Self::Plain(stream) => stream,
             Self::Tls(stream) => stream.get_ref().0,
-        };
-        SockRef::from(socket).set_linger(resets.then_some(Duration::ZERO))
+        }
+    }
+
+    /// Selects whether closing the socket resets the connection and discards unsent data.
+    pub(crate) fn set_reset_on_close(&self, resets: bool) -> io::Result<()> {
+        SockRef::from(self.tcp()).set_linger(resets.then_some(Duration::ZERO))
     }
 }
 

@@ -6,8 +6,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::ring::default_provider;
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::ring::{default_provider, kx_group};
+use rustls::crypto::{
+    CryptoProvider, SupportedKxGroup, WebPkiSupportedAlgorithms, verify_tls12_signature,
+    verify_tls13_signature,
+};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier};
@@ -93,6 +96,19 @@ impl ServerTls {
         certificates: Vec<(Option<String>, Pem)>,
         clients: ClientAuth,
     ) -> Result<Self, TlsError> {
+        Self::with_curves(certificates, clients, &Curves::default())
+    }
+
+    /// Like [`from_pem`](Self::from_pem), but limits the key exchange to `curves`.
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as `from_pem`.
+    pub fn with_curves(
+        certificates: Vec<(Option<String>, Pem)>,
+        clients: ClientAuth,
+        curves: &Curves,
+    ) -> Result<Self, TlsError> {
         let mut choice = CertificateChoice::default();
         let mut alpn = Vec::new();
         let mut ca = None;
@@ -105,7 +121,7 @@ impl ServerTls {
             alpn = if alpn.is_empty() { pem.alpn } else { alpn };
             ca = ca.or(pem.ca);
         }
-        let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let builder = ServerConfig::builder_with_provider(Arc::new(curves.provider()))
             .with_safe_default_protocol_versions()
             .map_err(config)?;
         let builder = match clients {
@@ -182,6 +198,31 @@ pub enum ClientAuth {
     Optional,
     /// A valid client certificate is required.
     Required,
+}
+
+/// The elliptic curves for the key exchange, in order of preference. The default allows all.
+#[derive(Clone, Debug, Default)]
+pub struct Curves(Vec<&'static dyn SupportedKxGroup>);
+
+impl Curves {
+    /// Adds `X25519`, `P256` or `P384`, in any letter case. Returns false for other names.
+    pub fn add(&mut self, name: &str) -> bool {
+        self.0.push(match name.to_ascii_lowercase().as_str() {
+            "x25519" => kx_group::X25519,
+            "p256" => kx_group::SECP256R1,
+            "p384" => kx_group::SECP384R1,
+            _ => return false,
+        });
+        true
+    }
+
+    fn provider(&self) -> CryptoProvider {
+        let mut provider = default_provider();
+        if !self.0.is_empty() {
+            provider.kx_groups.clone_from(&self.0);
+        }
+        provider
+    }
 }
 
 /// Selects a certificate by the client's requested server name (SNI).
@@ -322,7 +363,21 @@ impl ClientTls {
     ///
     /// Fails if a certificate, key or name is invalid, or if verification has no CA.
     pub fn from_pem(pem: &Pem, server_name: &str, verify: bool) -> Result<Self, TlsError> {
-        let provider = default_provider();
+        Self::with_curves(pem, server_name, verify, &Curves::default())
+    }
+
+    /// Like [`from_pem`](Self::from_pem), but limits the key exchange to `curves`.
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as `from_pem`.
+    pub fn with_curves(
+        pem: &Pem,
+        server_name: &str,
+        verify: bool,
+        curves: &Curves,
+    ) -> Result<Self, TlsError> {
+        let provider = curves.provider();
         let algorithms = provider.signature_verification_algorithms;
         let builder = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()

@@ -62,7 +62,7 @@ pub(crate) struct Entry {
     peer: SocketAddr,
     local: Address,
     listener: String,
-    bytes_received: u64,
+    pub(crate) bytes_received: u64,
     pub(crate) bytes_sent: u64,
     pub(crate) host: Option<String>,
     pub(crate) cluster: Option<String>,
@@ -225,7 +225,7 @@ impl Entry {
 }
 
 /// Escapes control characters, so that untrusted input cannot inject log lines.
-fn one_line(text: &str) -> String {
+pub(crate) fn one_line(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for sign in text.chars() {
         if sign.is_control() {
@@ -238,7 +238,7 @@ fn one_line(text: &str) -> String {
 }
 
 /// Formats a time as `2006/01/02 15:04:05.000`, in UTC.
-fn date(time: SystemTime) -> String {
+pub(crate) fn date(time: SystemTime) -> String {
     let at = DateTime::from_unix_ms(diwan_clock::since_epoch(time).as_millis() as i64);
     let Date { year, month, day } = at.date;
     format!("{year}/{month:02}/{day:02} {}", at.time())

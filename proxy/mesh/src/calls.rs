@@ -32,7 +32,7 @@ pub(crate) fn record(began: Instant, took: Duration, outcome: Outcome) -> Record
 /// Classifies the outcome of a call, based on the proxy's own failure if there is one.
 pub(crate) fn outcome(failure: Option<&Failure>, has_failed: bool) -> Outcome {
     match failure.map(|failure| failure.cause.named()) {
-        Some(Cause::Overflow | Cause::Denied | Cause::Status(429)) => Outcome::Refused,
+        Some(Cause::Overflow | Cause::Denied | Cause::Status(401 | 429)) => Outcome::Refused,
         _ if has_failed => Outcome::Failed,
         _ => Outcome::Done,
     }

@@ -3,7 +3,8 @@
 //!
 //! Start reading at [`Mesh`], the running proxy. `config` parses the configuration. A request
 //! passes through `route` (selects a cluster), `filter` (admits or rejects it) and `cluster`
-//! (selects a host), and is then forwarded by `rpc`, `http` or `tcp`.
+//! (selects a host), and is then forwarded by `rpc`, `http` or `tcp`. `wasm` runs WebAssembly
+//! filters, and `transcode` converts HTTP requests to RPC calls.
 //!
 //! # Design
 //!
@@ -17,6 +18,7 @@
 
 mod access_log;
 mod admin;
+mod callout;
 mod calls;
 mod cluster;
 mod config;
@@ -24,6 +26,7 @@ mod failure;
 mod filter;
 #[doc(hidden)]
 pub mod fuzz;
+mod headers;
 mod http;
 mod listen;
 mod mesh;
@@ -34,9 +37,12 @@ mod rpc;
 mod span;
 mod tcp;
 mod timers;
+mod transcode;
 mod upgrade;
+mod wasm;
 mod why;
 mod worker;
+mod zipkin;
 
 pub use config::Diagnostic;
 pub use mesh::{Applications, LogLevel, Mesh, check};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use diwan_net::{Connection, HandOver, Protocol, ProtocolWorker, Recognition, Session};
 
 use crate::config::{Http, Listener, Mode};
-use crate::rpc::{Codec, Downstream};
+use crate::rpc::{CODECS, Codec, Downstream};
 use crate::worker::Worker;
 use crate::{http, tcp};
 
@@ -19,14 +19,17 @@ pub(crate) fn protocols(listener: &Arc<Listener>) -> Vec<Arc<dyn Protocol>> {
         })
     };
     match &listener.mode {
-        Mode::Tcp { .. } => vec![port(ListenerProtocol::Anything)],
-        Mode::Requests { accepts, .. } => {
+        Mode::Tcp(_) => vec![port(ListenerProtocol::Anything)],
+        Mode::Requests {
+            accepts, fallback, ..
+        } => {
             let calls = accepts
                 .calls
                 .iter()
                 .map(|&codec| port(ListenerProtocol::Calls(codec)));
             let http = accepts.http.map(|http| port(ListenerProtocol::Http(http)));
-            calls.chain(http).collect()
+            let fallback = fallback.as_ref().map(|_| port(ListenerProtocol::Anything));
+            calls.chain(http).chain(fallback).collect()
         }
     }
 }
@@ -52,9 +55,22 @@ struct PortWorker {
 
 impl Protocol for Port {
     fn recognize(&self, first: &[u8]) -> Recognition {
+        let falls_back = self.listener.tcp_proxy().is_some();
         match self.speaks {
             ListenerProtocol::Calls(codec) => codec.recognize(first),
-            ListenerProtocol::Anything => Recognition::Yes,
+            ListenerProtocol::Anything => {
+                let mut others = CODECS
+                    .iter()
+                    .map(|codec| codec.recognize(first))
+                    .chain([recognize_method(first)]);
+                if others.any(|other| other == Recognition::More) {
+                    Recognition::More
+                } else {
+                    Recognition::Yes
+                }
+            }
+            // Other protocols also start with a capital letter, so only a known method counts.
+            ListenerProtocol::Http(_) if falls_back => recognize_method(first),
             ListenerProtocol::Http(_) => match first {
                 // Wait for more bytes to distinguish the HTTP/2 preface `PRI` from methods that
                 // start with P.
@@ -68,8 +84,11 @@ impl Protocol for Port {
     fn takes_all(&self) -> bool {
         match self.speaks {
             ListenerProtocol::Calls(_) => false,
-            ListenerProtocol::Http(http) => http != Http::Any,
-            ListenerProtocol::Anything => true,
+            ListenerProtocol::Http(http) => {
+                let has_others = matches!(&self.listener.mode, Mode::Requests { accepts, fallback, .. } if !accepts.calls.is_empty() || fallback.is_some());
+                http != Http::Any && !has_others
+            }
+            ListenerProtocol::Anything => matches!(self.listener.mode, Mode::Tcp(_)),
         }
     }
 
@@ -79,6 +98,28 @@ impl Protocol for Port {
             listener: self.listener.clone(),
             worker: Worker::current(),
         })
+    }
+}
+
+fn recognize_method(first: &[u8]) -> Recognition {
+    const METHODS: [&[u8]; 10] = [
+        b"GET ",
+        b"HEAD ",
+        b"POST ",
+        b"PUT ",
+        b"PATCH ",
+        b"DELETE ",
+        b"OPTIONS ",
+        b"TRACE ",
+        b"CONNECT ",
+        b"PRI ",
+    ];
+    if METHODS.iter().any(|method| first.starts_with(method)) {
+        Recognition::Yes
+    } else if METHODS.iter().any(|method| method.starts_with(first)) {
+        Recognition::More
+    } else {
+        Recognition::No
     }
 }
 

@@ -643,11 +643,12 @@ impl Port {
             (Mode::Requests { accepts: old, .. }, Mode::Requests { accepts: new, .. }) => {
                 old == new
             }
-            (Mode::Tcp { .. }, Mode::Tcp { .. }) => true,
+            (Mode::Tcp(_), Mode::Tcp(_)) => true,
             _ => false,
         };
         let optional = |listener: &Listener| listener.tls.as_ref().map(|context| context.optional);
         same_protocols
+            && old.tcp_proxy().is_some() == new.tcp_proxy().is_some()
             && old.address == new.address
             && old.idle_timeout == new.idle_timeout
             && optional(old) == optional(new)

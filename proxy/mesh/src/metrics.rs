@@ -50,6 +50,12 @@ counters! {
         Code503 = "request_503_total",
         Code504 = "request_504_total",
         CodeOther = "request_other_code",
+        JwtAllowed = "jwt_allowed_total",
+        JwtDenied = "jwt_denied_total",
+        TranscodeFailed = "transcode_failed_total",
+        WasmFailed = "wasm_failed_total",
+        WebSocketTotal = "websocket_total",
+        WebSocketHalfOpen = "websocket_half_open_total",
     }
 }
 
@@ -100,7 +106,7 @@ impl Downstream {
     }
 }
 
-const COUNTERS_MAX: usize = 20;
+const COUNTERS_MAX: usize = 24;
 /// Number of histogram buckets: four per power of two nanoseconds, up to about an hour.
 const BUCKETS: usize = 42 * log_buckets::PER_DOUBLING;
 

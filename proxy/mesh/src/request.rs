@@ -3,20 +3,33 @@ use std::net::SocketAddr;
 
 use tokio::time::Instant;
 
+use crate::config::Listener;
+
 /// Protocol-independent view of a request for routes and filters.
 pub(crate) trait Request {
-    /// Returns the HTTP authority. RPC calls have none.
-    fn authority(&self) -> Option<&str> {
+    /// Returns the parts that only an HTTP request has.
+    fn http(&self) -> Option<HttpParts<'_>> {
         None
     }
 
-    /// Returns the path without its query. RPC calls have none, so path rules never match them.
+    /// Returns the decoded and normalised path, without the query. RPC calls have none, so path
+    /// rules never match them.
     fn path(&self) -> Option<&str> {
         None
     }
 
     /// Returns a header. For an RPC call, this is a header or attachment of its protocol.
     fn header(&self, name: &str) -> Option<Cow<'_, str>>;
+
+    /// Returns the values of all headers with this name.
+    fn header_values(&self, name: &str) -> Vec<Cow<'_, str>> {
+        self.header(name).into_iter().collect()
+    }
+
+    /// Returns the protocol's name in the configuration.
+    fn protocol(&self) -> &str;
+
+    fn listener(&self) -> &Listener;
 
     /// Returns the remote address of the connection.
     fn peer(&self) -> SocketAddr;
@@ -25,20 +38,69 @@ pub(crate) trait Request {
     /// clock.
     fn moment(&self) -> Instant;
 
-    /// Returns the body size in bytes, as far as it is known.
+    /// Returns the body size in bytes, or 0 if it is not known in advance.
     fn body_bytes(&self) -> u64;
 
     /// Returns all headers, for plugins and tracing.
     fn headers(&self) -> Vec<(String, String)>;
+
+    /// Returns the HTTP authority. RPC calls have none.
+    fn authority(&self) -> Option<Cow<'_, str>> {
+        self.http().and_then(|_| self.header("host"))
+    }
 
     /// Returns whether this is an RPC call instead of an HTTP request.
     fn is_call(&self) -> bool {
         self.path().is_none()
     }
 
-    /// Returns the service or path, for use in messages.
+    /// Returns the method and path, or the service, for use in messages.
     fn target(&self) -> String {
-        let service = self.header("service").map(Cow::into_owned);
-        service.unwrap_or_else(|| self.path().unwrap_or("a call without a service").to_owned())
+        match self.http() {
+            Some(http) => format!("{} {}", http.method, http.raw_path()),
+            None => self
+                .header("service")
+                .map_or_else(|| "a call without a service".to_owned(), Cow::into_owned),
+        }
     }
+}
+
+/// The request line of an HTTP request, as the caller sent it.
+#[derive(Clone, Copy)]
+pub(crate) struct HttpParts<'a> {
+    pub(crate) method: &'a str,
+    pub(crate) scheme: &'static str,
+    /// The path and the query.
+    pub(crate) target: &'a str,
+}
+
+impl<'a> HttpParts<'a> {
+    pub(crate) fn raw_path(self) -> &'a str {
+        self.target
+            .split_once('?')
+            .map_or(self.target, |(path, _)| path)
+    }
+
+    pub(crate) fn query(self) -> Option<&'a str> {
+        self.target.split_once('?').map(|(_, query)| query)
+    }
+
+    /// Returns the decoded value of a query parameter.
+    pub(crate) fn parameter(self, name: &str) -> Option<Cow<'a, str>> {
+        let mut parameters = form_urlencoded::parse(self.query()?.as_bytes());
+        parameters
+            .find(|(own, _)| own == name)
+            .map(|(_, value)| value)
+    }
+}
+
+/// Returns the value of a cookie.
+pub(crate) fn cookie(request: &dyn Request, name: &str) -> Option<String> {
+    let cookies = request.header("cookie")?;
+    let mut cookies = cookies
+        .split(';')
+        .filter_map(|pair| pair.trim().split_once('='));
+    cookies
+        .find(|(own, _)| *own == name)
+        .map(|(_, value)| value.to_owned())
 }

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead as _, AsyncReadExt as _, AsyncWrite as _, AsyncWriteEx
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::cluster::{Choice, tick};
-use crate::config::{Listener, Mode};
+use crate::config::{Listener, TcpProxy};
 use crate::metrics::Upstream as Counter;
 use crate::route::Target;
 use crate::worker::Worker;
@@ -34,10 +34,10 @@ thread_local! {
 /// Proxies a connection to a host of the listener's cluster. Either side may half-close it.
 pub(crate) fn serve(worker: Rc<Worker>, listener: Arc<Listener>, mut caller: Socket) -> Serving {
     Box::pin(async move {
-        let Mode::Tcp {
+        let Some(TcpProxy {
             target,
             idle_timeout,
-        } = &listener.mode
+        }) = listener.tcp_proxy()
         else {
             // A reload has changed the listener's mode since the port was opened.
             return CloseReason::Requested;

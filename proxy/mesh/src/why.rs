@@ -8,8 +8,10 @@ use tokio::time::Instant;
 
 use crate::Diagnostic;
 use crate::config::{Http, Listener, Mode, load};
-use crate::request::Request;
-use crate::route::{Action, HeaderMatch, Mismatch, PathMatch, Pattern, Route, Router, Target};
+use crate::request::{HttpParts, Request};
+use crate::route::{
+    Action, HeaderMatch, Mismatch, PathMatch, Pattern, Route, Router, Target, path,
+};
 
 /// A hypothetical request whose routing is to be explained.
 #[derive(Clone, Debug, Default)]
@@ -44,29 +46,71 @@ impl RouteQuery {
     }
 }
 
-impl Request for RouteQuery {
-    fn authority(&self) -> Option<&str> {
-        let (host, _) = self.target.split_once('/')?;
-        Some(host).filter(|host| self.is_http() && !host.is_empty())
+/// A query as the request that a listener would receive.
+struct Hypothetical<'a> {
+    query: &'a RouteQuery,
+    listener: &'a Listener,
+    host: &'a str,
+    target: &'a str,
+    path: Cow<'a, str>,
+}
+
+impl<'a> Hypothetical<'a> {
+    fn new(query: &'a RouteQuery, listener: &'a Listener) -> Self {
+        let (host, target) = query
+            .target
+            .split_at(query.target.find('/').unwrap_or(query.target.len()));
+        let target = if target.is_empty() { "/" } else { target };
+        let path = path::normalize(target.split('?').next().unwrap_or(target));
+        Self {
+            query,
+            listener,
+            host,
+            target,
+            path,
+        }
+    }
+
+    fn given(&self, name: &str) -> Option<&'a str> {
+        let mut headers = self.query.headers.iter();
+        let found = headers
+            .find(|(key, _)| key == name || self.query.is_http() && key.eq_ignore_ascii_case(name));
+        found.map(|(_, value)| value.as_str())
+    }
+}
+
+impl Request for Hypothetical<'_> {
+    fn http(&self) -> Option<HttpParts<'_>> {
+        self.query.is_http().then(|| HttpParts {
+            method: self.given("method").unwrap_or("GET"),
+            scheme: if self.listener.tls.is_some() {
+                "https"
+            } else {
+                "http"
+            },
+            target: self.target,
+        })
     }
 
     fn path(&self) -> Option<&str> {
-        if !self.is_http() {
-            return None;
-        }
-        let start = self.target.find('/').unwrap_or(self.target.len());
-        let path = self.target[start..].split('?').next();
-        Some(path.filter(|path| !path.is_empty()).unwrap_or("/"))
+        self.query.is_http().then_some(&self.path)
     }
 
     fn header(&self, name: &str) -> Option<Cow<'_, str>> {
-        if name == "service" && !self.is_http() {
-            return Some(Cow::Borrowed(&self.target));
-        }
-        let mut headers = self.headers.iter();
-        let found = headers
-            .find(|(key, _)| key == name || self.is_http() && key.eq_ignore_ascii_case(name));
-        found.map(|(_, value)| Cow::Borrowed(value.as_str()))
+        let value = match name {
+            "service" if !self.query.is_http() => &self.query.target,
+            "host" if self.query.is_http() && !self.host.is_empty() => self.host,
+            _ => self.given(name)?,
+        };
+        Some(value.into())
+    }
+
+    fn protocol(&self) -> &str {
+        &self.query.protocol
+    }
+
+    fn listener(&self) -> &Listener {
+        self.listener
     }
 
     fn peer(&self) -> SocketAddr {
@@ -82,7 +126,7 @@ impl Request for RouteQuery {
     }
 
     fn headers(&self) -> Vec<(String, String)> {
-        self.headers.clone()
+        self.query.headers.clone()
     }
 }
 
@@ -104,7 +148,7 @@ pub fn why(file: &str, question: &RouteQuery) -> Result<String, Vec<Diagnostic>>
             let _ = writeln!(text, "  filter {kind} runs");
         }
         match listener.router(&snapshot) {
-            Some(router) => explain(&mut text, router, question),
+            Some(router) => explain(&mut text, router, &Hypothetical::new(question, listener)),
             None => text.push_str("  has no routes: 404\n"),
         }
     }
@@ -114,9 +158,11 @@ pub fn why(file: &str, question: &RouteQuery) -> Result<String, Vec<Diagnostic>>
     Ok(text)
 }
 
-fn explain(text: &mut String, router: &Router, question: &RouteQuery) {
-    let Some(host) = router.host(question.authority()) else {
-        let authority = question.authority().unwrap_or("a request without a host");
+fn explain(text: &mut String, router: &Router, question: &dyn Request) {
+    let Some(host) = router.host(question) else {
+        let authority = question
+            .authority()
+            .unwrap_or("a request without a host".into());
         let _ = writeln!(
             text,
             "  router {}: no virtual host for {authority}: 404",
@@ -128,7 +174,7 @@ fn explain(text: &mut String, router: &Router, question: &RouteQuery) {
     for route in &host.routes {
         let Some(mismatch) = route.matcher.mismatch(question) else {
             let _ = writeln!(text, "  {} matches", route.name);
-            return follow(text, route);
+            return follow(text, route, question);
         };
         let _ = writeln!(
             text,
@@ -140,9 +186,11 @@ fn explain(text: &mut String, router: &Router, question: &RouteQuery) {
     text.push_str("  no route matches: 404\n");
 }
 
-fn reason(mismatch: &Mismatch<'_>, question: &RouteQuery) -> String {
+fn reason(mismatch: &Mismatch<'_>, question: &dyn Request) -> String {
     match mismatch {
-        Mismatch::Empty => "the route has no condition".to_owned(),
+        Mismatch::Method(method) => format!("the method is not {method}"),
+        Mismatch::Variables => "the variables have other values".to_owned(),
+        Mismatch::Expression(text) => format!("{text} is false"),
         Mismatch::Path(_) if question.path().is_none() => {
             "the route requires a path, and RPC calls have none".to_owned()
         }
@@ -165,7 +213,7 @@ fn reason(mismatch: &Mismatch<'_>, question: &RouteQuery) -> String {
     }
 }
 
-fn follow(text: &mut String, route: &Route) {
+fn follow(text: &mut String, route: &Route, request: &dyn Request) {
     match &route.action {
         Action::Direct { status, .. } => {
             let _ = writeln!(text, "  direct response: {status}");
@@ -174,7 +222,10 @@ fn follow(text: &mut String, route: &Route) {
             let _ = writeln!(text, "  redirected: {}", rule.code);
         }
         Action::Forward(forward) => {
-            for (weight, target) in forward.targets.shares() {
+            if let Err(name) = forward.targets.pick(request) {
+                let _ = writeln!(text, "  to cluster {name:?}, which does not exist: 404");
+            }
+            for (weight, target) in forward.targets.shares(request) {
                 let _ = writeln!(
                     text,
                     "  {weight} % to cluster {}{}",
@@ -182,7 +233,7 @@ fn follow(text: &mut String, route: &Route) {
                     hosts(target)
                 );
             }
-            let _ = writeln!(text, "  timeout {:?}", forward.timeout);
+            let _ = writeln!(text, "  timeout {:?}", forward.timeout());
         }
     }
 }

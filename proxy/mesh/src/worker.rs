@@ -14,6 +14,7 @@ use crate::http::Pool;
 use crate::rpc::{Codec, Upstream};
 use crate::timers::Timers;
 use crate::upgrade::Moving;
+use crate::wasm::Instances;
 
 /// Per-thread state of the proxy, shared by that thread's connections only.
 pub(crate) struct Worker {
@@ -24,6 +25,7 @@ pub(crate) struct Worker {
     /// Upstream RPC connections, by host and protocol.
     upstreams: RefCell<HashMap<usize, Rc<Upstream>, foldhash::fast::RandomState>>,
     pub(crate) http: Pool,
+    pub(crate) wasm: Instances,
 }
 
 /// Interval at which connections to removed hosts are closed.
@@ -47,7 +49,9 @@ impl Worker {
             timers: Timers::new(),
             upstreams: RefCell::default(),
             http: Pool::default(),
+            wasm: Instances::default(),
         });
+        worker.wasm.start(&worker.snapshot().plugins);
         let timed = worker.clone();
         tokio::task::spawn_local(async move { timed.timers.run().await });
         let swept = Rc::downgrade(&worker);
@@ -77,6 +81,7 @@ impl Worker {
 
     /// Switches new requests to another configuration.
     pub(crate) fn set_snapshot(&self, snapshot: Arc<Snapshot>) {
+        self.wasm.start(&snapshot.plugins);
         self.snapshot.replace(snapshot);
         self.sweep();
     }

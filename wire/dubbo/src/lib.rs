@@ -7,6 +7,7 @@
 //! Layout and constants:
 //! `apache/dubbo:dubbo-remoting/dubbo-remoting-api/src/main/java/org/apache/dubbo/remoting/exchange/codec/ExchangeCodec.java` and `dubbo-rpc/dubbo-rpc-dubbo/src/main/java/org/apache/dubbo/rpc/protocol/dubbo/DubboCodec.java`.
 
+mod attachment_map;
 mod fastjson2;
 mod frame;
 #[doc(hidden)]
@@ -14,6 +15,7 @@ pub mod fuzz;
 mod request;
 mod write;
 
+pub use attachment_map::AttachmentMap;
 pub use frame::{
     DecodeError, Decoded, FRAME_BYTES_MAX_DEFAULT, Frame, HEAD_BYTES, Head, Kind, MAGIC,
     RefusedFrame, Status, decode, set_id,

@@ -170,7 +170,7 @@ fn short_text<'a>(body: &'a [u8], at: &mut usize) -> Option<&'a str> {
 }
 
 /// Returns the number of parameters in a JVM descriptor such as `Ljava/lang/String;I[J`.
-fn arguments(types: &str) -> Result<usize, BodyError> {
+pub(crate) fn arguments(types: &str) -> Result<usize, BodyError> {
     let mut rest = types.as_bytes();
     let mut count = 0;
     while let Some((&first, behind)) = rest.split_first() {

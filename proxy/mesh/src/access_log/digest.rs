@@ -34,21 +34,11 @@ pub(crate) struct Digests {
 }
 
 impl Digests {
-    /// Parses the `tracing` section. Returns `None` unless it enables the SOFATracer driver.
+    /// Parses the configuration of the SOFATracer driver.
     pub(crate) fn read(section: &Section<'_>) -> Option<Self> {
-        let (is_on, driver) = (section.flag("enable"), section.text("driver"));
-        let config = section.section("config");
-        let folder = config.as_ref().and_then(|config| config.text("log_path"));
-        if !is_on {
-            return None;
-        }
-        if driver != Some("SOFATracer") {
-            let driver = driver.unwrap_or_default();
-            let text = format!("{driver:?} has no effect: only SOFATracer is supported");
-            section.warn("driver", text);
-            return None;
-        }
-        let folder = folder.map_or_else(default_folder, str::to_owned);
+        let folder = section
+            .text("log_path")
+            .map_or_else(default_folder, str::to_owned);
         let start = |name: &str, side| {
             // MOSN simply concatenates the directory and the file name.
             let path = format!("{}/{name}", folder.trim_end_matches('/'));
@@ -59,7 +49,7 @@ impl Digests {
         match logs {
             Ok((caller, server)) => Some(Self { caller, server }),
             Err(error) => {
-                section.error("config", format!("{folder}: {error}"));
+                section.error("log_path", format!("{folder}: {error}"));
                 None
             }
         }

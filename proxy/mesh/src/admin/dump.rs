@@ -1,6 +1,6 @@
 use serde_json::{Map, Value as Json, json};
 
-use crate::config::{Node, Snapshot, Value};
+use crate::config::{self, Node, Snapshot, Value};
 
 /// Returns the configuration in the format of MOSN's `config_dump`, or `None` for an unknown query.
 pub(super) fn config(snapshot: &Snapshot, query: &[(&str, &str)]) -> Option<String> {
@@ -50,22 +50,11 @@ pub(super) fn config(snapshot: &Snapshot, query: &[(&str, &str)]) -> Option<Stri
     Some(found.to_string())
 }
 
-/// Converts a configuration node to JSON, redacting private keys.
+/// Converts a configuration node to JSON, redacting private keys and the secrets in key sets.
 fn to_json(node: &Node) -> Json {
-    match &node.value {
-        Value::Null => Json::Null,
-        Value::Bool(value) => Json::Bool(*value),
-        Value::Number(text) => serde_json::from_str(text).unwrap_or_default(),
-        Value::Text(text) if text.contains("PRIVATE KEY") => "(private key redacted)".into(),
-        Value::Text(text) => text.clone().into(),
-        Value::List(items) => items.iter().map(to_json).collect(),
-        Value::Map(entries) => {
-            let entries = entries
-                .iter()
-                .map(|entry| (entry.key.clone(), to_json(&entry.node)));
-            Json::Object(entries.collect())
-        }
-    }
+    config::to_json(node, &|text| {
+        text.contains("PRIVATE KEY") || text.contains("\"oct\"")
+    })
 }
 
 pub(super) fn environment(query: &[(&str, &str)]) -> String {

@@ -9,6 +9,7 @@ use serde_json::{Map, Value as Json};
 use crate::cluster::Host;
 use crate::mesh::Inner;
 use crate::metrics::{Downstream, Durations, ShardedMetrics, Upstream};
+use crate::{wasm, zipkin};
 
 /// The metrics of one listener, cluster or host.
 struct Group {
@@ -236,7 +237,15 @@ pub(super) fn prometheus(mesh: &Inner) -> String {
         }
     }
     let page: String = families.into_values().map(|text| text.0).collect();
-    page + &Meter::global().text(Format::Text, &[])
+    let mut extensions = Text::default();
+    extensions.one(
+        "zipkin_spans_dropped_total",
+        "counter",
+        "Spans that did not reach the Zipkin collector.",
+        zipkin::DROPPED.load(Relaxed),
+    );
+    wasm::write_metrics(&mut extensions);
+    page + &extensions.0 + &Meter::global().text(Format::Text, &[])
 }
 
 /// Returns the output buffer of the metric family `name`, creating it if necessary.

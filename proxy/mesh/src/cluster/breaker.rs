@@ -3,6 +3,8 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use super::Cluster;
 use crate::config::Section;
+use crate::failure::{Cause, Failure};
+use crate::metrics::Upstream as Counter;
 
 /// A resource that a cluster's circuit breaker limits across all workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +64,20 @@ impl Drop for Permit {
 }
 
 impl Cluster {
+    /// Acquires the permit for a request, or counts and returns the overflow.
+    pub(crate) fn admit(self: &Arc<Self>, worker: usize) -> Result<Permit, Failure> {
+        self.take(Resource::Requests).ok_or_else(|| {
+            self.sheet.add(worker, Counter::RequestPendingOverflow, 1);
+            Failure::new(
+                Cause::Overflow,
+                format!(
+                    "cluster {} has reached its limit of concurrent requests",
+                    self.name
+                ),
+            )
+        })
+    }
+
     /// Acquires one unit of a resource, or returns `None` if its limit is reached.
     pub(crate) fn take(self: &Arc<Self>, resource: Resource) -> Option<Permit> {
         let (count, max) = &self.breaker.limits[resource as usize];

@@ -243,6 +243,7 @@ impl Cluster {
             connect_timeout: self.connect_timeout,
             health_check: self.health_check.clone(),
             breaker: self.breaker.with_same_limits(),
+            outlier_window_end: 0.into(),
             sheet: ShardedMetrics::new(self.manner.workers),
         }))
     }

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use diwan_net::{Address, ClientTls, CloseReason, ConnectionLimits, Dialer, Socket};
 
-use super::{Cluster, Metadata, NEXT_HOST};
+use super::outlier::ErrorCounts;
+use super::{Cluster, Metadata, NEXT_HOST, SlowStart};
 use crate::metrics::ShardedMetrics;
 
 /// Time for which other hosts are preferred after a host refuses a connection.
@@ -32,6 +33,9 @@ pub(crate) struct Host {
     left: AtomicBool,
     /// Tick until which other hosts are preferred.
     avoid_until: AtomicU64,
+    /// Tick until which the host is ejected as an outlier.
+    ejected_until: AtomicU64,
+    pub(super) errors: ErrorCounts,
     /// Tick from which slow start is measured.
     since: AtomicU64,
     requests: AtomicU32,
@@ -82,6 +86,8 @@ impl Host {
             healthy: AtomicBool::new(true),
             left: AtomicBool::new(false),
             avoid_until: AtomicU64::new(0),
+            ejected_until: AtomicU64::new(0),
+            errors: ErrorCounts::default(),
             since: AtomicU64::new(0),
             requests: AtomicU32::new(0),
             latency: AtomicU32::new(0),
@@ -151,9 +157,17 @@ impl Host {
         self.addr.is_some() && self.healthy.load(Relaxed)
     }
 
-    /// Returns whether the host is healthy and not being avoided at `tick`.
+    /// Returns whether the host is healthy, and neither avoided nor ejected at `tick`.
     pub(crate) fn is_ready(&self, tick: u64) -> bool {
-        self.is_healthy() && tick >= self.avoid_until.load(Relaxed)
+        self.is_healthy() && tick >= self.avoid_until.load(Relaxed) && !self.is_ejected(tick)
+    }
+
+    pub(super) fn is_ejected(&self, tick: u64) -> bool {
+        tick < self.ejected_until.load(Relaxed)
+    }
+
+    pub(super) fn eject(&self, until: u64) {
+        self.ejected_until.store(until, Relaxed);
     }
 
     /// Sets the health state and returns true if it changed.
@@ -174,11 +188,14 @@ impl Host {
         self.avoid_until.swap(until, Relaxed) <= now
     }
 
-    /// Returns the fraction of its normal traffic that the host receives during slow start, from
-    /// 0.1 to 1.
-    pub(crate) fn warmth(&self, tick: u64, slow_start: Duration) -> f64 {
+    /// Returns the fraction of its normal traffic that the host receives during slow start.
+    pub(super) fn warmth(&self, tick: u64, slow_start: SlowStart) -> f64 {
         let age = tick.saturating_sub(self.since.load(Relaxed));
-        (age as f64 / slow_start.as_millis().max(1) as f64).clamp(0.1, 1.0)
+        let elapsed = age as f64 / slow_start.duration.as_millis().max(1) as f64;
+        elapsed
+            .powf(slow_start.aggression.recip())
+            .max(slow_start.share_min)
+            .min(1.0)
     }
 
     pub(crate) fn began(&self) {

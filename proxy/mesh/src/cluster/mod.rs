@@ -6,13 +6,14 @@ mod discovery;
 mod health;
 mod host;
 mod members;
+mod outlier;
 mod read;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, Guard};
 
@@ -24,6 +25,7 @@ use discovery::Source;
 pub(crate) use health::HealthCheck;
 pub(crate) use host::{Host, HostTls, tick};
 use members::{Found, HostOptions, Members, Subsets};
+pub(crate) use outlier::OutlierRule;
 pub(crate) use read::read_clusters;
 
 use crate::metrics::ShardedMetrics;
@@ -45,10 +47,12 @@ pub(crate) struct Cluster {
     manner: HostOptions,
     source: Source,
     policy: Policy,
-    pub(crate) slow_start: Option<Duration>,
+    slow_start: Option<SlowStart>,
     pub(crate) connect_timeout: Duration,
     pub(crate) health_check: Option<Arc<HealthCheck>>,
     breaker: Breaker,
+    /// Tick at which outlier ejection next evaluates the hosts, or 0 before the first request.
+    outlier_window_end: AtomicU64,
     /// Metrics for events that occur before a host is selected.
     pub(crate) sheet: Arc<ShardedMetrics>,
 }
@@ -57,6 +61,15 @@ impl fmt::Debug for Cluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)
     }
+}
+
+/// The curve along which a host's share of the requests grows after it becomes healthy.
+#[derive(Clone, Copy, Debug)]
+struct SlowStart {
+    duration: Duration,
+    /// The share is the elapsed fraction of the duration to the power of `1 / aggression`.
+    aggression: f64,
+    share_min: f64,
 }
 
 /// Load balancing policy (`lb_type`).
@@ -96,6 +109,23 @@ impl Cluster {
     /// Returns the current hosts.
     pub(crate) fn members(&self) -> Guard<Arc<Members>> {
         self.members.load()
+    }
+
+    /// Selects a host of a group that is not among the IDs in `tried`.
+    pub(crate) fn choose(
+        &self,
+        group: usize,
+        hash: Option<u64>,
+        tried: &[usize],
+        now: Instant,
+    ) -> Option<Arc<Host>> {
+        let choice = Choice {
+            tick: tick(now),
+            random: diwan_random::random(),
+            hash,
+            tried,
+        };
+        self.members().choose(self, group, &choice).cloned()
     }
 
     /// Replaces the hosts. Unchanged hosts keep their connections.

@@ -11,7 +11,7 @@ use diwan_net::Address;
 use super::discovery::{Names, Service, Source, sorted};
 use super::{
     Breaker, Cluster, Clusters, Found, HealthCheck, HostOptions, Members, Metadata, Policy,
-    Registry, Subsets,
+    Registry, SlowStart, Subsets,
 };
 use crate::config::{Report, Section, files, read_client_tls, read_metadata, read_tree};
 use crate::metrics::ShardedMetrics;
@@ -101,7 +101,13 @@ impl Reader<'_> {
         let subsets = subsets.and_then(|subsets| Subsets::read(&subsets));
         let slow_start = section.section("slow_start").and_then(|slow| {
             slow.not_needed(&["mode"]);
-            slow.duration("slow_start_duration")
+            let positive = |key| slow.decimal(key).filter(|value| *value > 0.0);
+            let (aggression, share_min) = (positive("aggression"), positive("min_weight_percent"));
+            Some(SlowStart {
+                duration: slow.duration("slow_start_duration")?,
+                aggression: aggression.unwrap_or(1.0),
+                share_min: share_min.unwrap_or(0.1),
+            })
         });
         if let Some(keepalive) = section.section("keepalive") {
             keepalive.not_needed(&["interval", "timeout"]);
@@ -127,6 +133,7 @@ impl Reader<'_> {
                 .and_then(|check| HealthCheck::read(&check))
                 .map(Arc::new),
             breaker: Breaker::read(section),
+            outlier_window_end: 0.into(),
             sheet: before.map_or_else(
                 || ShardedMetrics::new(self.workers),
                 |before| before.sheet.clone(),

@@ -8,11 +8,12 @@ use diwan_net::Address;
 use super::{Section, ServerContext, Snapshot, read_server_tls};
 use crate::access_log::{AccessLog, Digests, Entry};
 use crate::cluster::Clusters;
-use crate::filter::{self, Filter};
+use crate::filter::{self, Environment, Filter};
 use crate::metrics::ShardedMetrics;
 use crate::request::Request;
 use crate::route::{Router, Target};
 use crate::rpc::{self, Codec};
+use crate::zipkin::Reporter;
 
 /// Configuration of a listener: its address and the handling of its connections.
 #[derive(Debug)]
@@ -25,18 +26,61 @@ pub(crate) struct Listener {
     pub(crate) filters: Vec<(String, Arc<dyn Filter>)>,
     pub(crate) idle_timeout: Duration,
     pub(crate) access_logs: Arc<[AccessLog]>,
+    pub(crate) zipkin: Option<Arc<Reporter>>,
     pub(crate) sheet: Arc<ShardedMetrics>,
 }
 
 #[derive(Debug)]
 pub(crate) enum Mode {
     /// Routes each request individually.
-    Requests { accepts: Accepts, router: String },
-    /// Forwards whole TCP connections.
-    Tcp {
-        target: Target,
-        idle_timeout: Option<Duration>,
+    Requests {
+        accepts: Accepts,
+        router: String,
+        /// The version of HTTP towards the hosts, if it does not follow the caller's.
+        upstream: Option<HttpVersion>,
+        /// The destination of connections in none of the accepted protocols.
+        fallback: Option<TcpProxy>,
     },
+    Tcp(TcpProxy),
+}
+
+/// Settings for forwarding whole TCP connections.
+#[derive(Debug)]
+pub(crate) struct TcpProxy {
+    pub(crate) target: Target,
+    pub(crate) idle_timeout: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HttpVersion {
+    One,
+    Two,
+}
+
+impl HttpVersion {
+    /// Returns the protocol's name in the configuration.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::One => "Http1",
+            Self::Two => "Http2",
+        }
+    }
+
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        [Self::One, Self::Two]
+            .into_iter()
+            .find(|version| version.name().eq_ignore_ascii_case(name))
+    }
+}
+
+/// The parts of a configuration that all its listeners use.
+pub(super) struct Shared<'a> {
+    pub(super) environment: &'a Environment<'a>,
+    /// The listeners of the previous configuration.
+    pub(super) before: Option<&'a BTreeMap<String, Arc<Listener>>>,
+    pub(super) digests: Option<Digests>,
+    pub(super) zipkin: Option<Arc<Reporter>>,
+    pub(super) workers: usize,
 }
 
 /// The protocols that a listener accepts, detected from a connection's first bytes.
@@ -59,7 +103,7 @@ impl Listener {
     pub(crate) fn router<'s>(&self, snapshot: &'s Snapshot) -> Option<&'s Arc<Router>> {
         match &self.mode {
             Mode::Requests { router, .. } => snapshot.routers.get(router),
-            Mode::Tcp { .. } => None,
+            Mode::Tcp(_) => None,
         }
     }
 
@@ -81,9 +125,12 @@ impl Listener {
         )))
     }
 
-    /// Returns the number of copies of a request to send to its route's mirror cluster.
-    pub(crate) fn copies(&self) -> u32 {
-        self.filters.iter().map(|(_, filter)| filter.copies()).sum()
+    /// Returns the settings for connections that are forwarded as plain TCP, if there are any.
+    pub(crate) fn tcp_proxy(&self) -> Option<&TcpProxy> {
+        match &self.mode {
+            Mode::Requests { fallback, .. } => fallback.as_ref(),
+            Mode::Tcp(proxy) => Some(proxy),
+        }
     }
 }
 
@@ -108,13 +155,24 @@ pub(super) fn read_address(section: &Section<'_>, key: &str, text: &str) -> Opti
 
 pub(super) fn read_listener(
     section: &Section<'_>,
-    clusters: &Clusters,
-    before: Option<&BTreeMap<String, Arc<Listener>>>,
-    digests: Option<&Digests>,
-    workers: usize,
+    shared: &Shared<'_>,
     add_router: &mut impl FnMut(&Section<'_>),
 ) -> Option<Listener> {
-    section.not_needed(&["default_read_buffer_size", "reuseport"]);
+    section.not_needed(&["default_read_buffer_size", "reuseport", "log_path"]);
+    section.unsupported("use_original_dst", "transparent interception");
+    for filter in section.sections("listener_filters") {
+        let kind = filter.text("type").unwrap_or_default();
+        let feature = if kind == "original_dst" {
+            ": transparent interception is not supported"
+        } else {
+            ""
+        };
+        filter.warn(
+            "type",
+            format!("unknown filter {kind:?} is ignored{feature}"),
+        );
+        filter.take_all();
+    }
     let kind = section.text("type").unwrap_or_default();
     let address = section.required("address")?;
     let name = section.text("name").unwrap_or(address).to_owned();
@@ -149,18 +207,30 @@ pub(super) fn read_listener(
         );
         return None;
     };
-    let mut mode = None;
+    let filters = section.sections("stream_filters");
+    let has_transcoder = filters
+        .iter()
+        .any(|filter| filter.text("type") == Some("transcoder"));
+    let (mut mode, mut falls_back) = (None, false);
     for filter in chain.sections("filters") {
         let kind = filter.text("type").unwrap_or_default();
-        let Some(config) = filter.section("config") else {
+        let Some(config) = filter.section_or_empty("config") else {
             continue;
         };
-        match kind {
-            "proxy" => mode = mode.or(read_proxy(&config)),
-            "tcp_proxy" => mode = mode.or(read_tcp(&config, clusters)),
-            "connection_manager" => add_router(&config),
-            other => {
-                filter.warn("type", format!("{other:?} has no effect"));
+        match (kind, &mut mode) {
+            ("proxy", _) => {
+                falls_back = config.flag("fallback_for_unknown_protocol");
+                mode = mode.or(read_proxy(&config, has_transcoder));
+            }
+            ("tcp_proxy", Some(Mode::Requests { fallback, .. })) if falls_back => {
+                *fallback = read_tcp(&config, shared.environment.clusters)
+            }
+            ("tcp_proxy", _) => {
+                mode = mode.or(read_tcp(&config, shared.environment.clusters).map(Mode::Tcp))
+            }
+            ("connection_manager", _) => add_router(&config),
+            _ => {
+                filter.warn("type", format!("unknown filter {kind:?} is ignored"));
                 config.take_all();
             }
         }
@@ -178,18 +248,22 @@ pub(super) fn read_listener(
             Some(Http::Any) => &["h2", "http/1.1"],
             _ => &[],
         },
-        Mode::Tcp { .. } => &[],
+        Mode::Tcp(_) => &[],
     };
-    let filters = section.sections("stream_filters");
     let filters = filters.iter().filter_map(|filter| {
         let kind = filter.required("type")?;
-        let config = filter.section("config")?;
-        Some((kind.to_owned(), filter::read_filter(kind, &config)?))
+        filter.unsupported("go_plugin_config", "loading Go plugins");
+        let config = filter.section_or_empty("config")?;
+        Some((
+            kind.to_owned(),
+            filter::read_filter(kind, &config, shared.environment)?,
+        ))
     });
-    let before = before.and_then(|before| before.get(&name));
+    let before = shared.before.and_then(|before| before.get(&name));
     let access_logs = section.sections("access_logs");
     let access_logs = access_logs.iter().filter_map(AccessLog::read);
-    let access_logs = access_logs.chain(digests.and_then(|digests| digests.of(kind)));
+    let access_logs =
+        access_logs.chain(shared.digests.as_ref().and_then(|digests| digests.of(kind)));
     let access_logs = access_logs.collect();
     Some(Listener {
         access_logs,
@@ -201,14 +275,15 @@ pub(super) fn read_listener(
             .duration("connection_idle_timeout")
             .unwrap_or(IDLE_TIMEOUT_DEFAULT),
         sheet: before.map_or_else(
-            || ShardedMetrics::new(workers),
+            || ShardedMetrics::new(shared.workers),
             |before| before.sheet.clone(),
         ),
+        zipkin: shared.zipkin.clone(),
         name,
     })
 }
 
-fn read_proxy(section: &Section<'_>) -> Option<Mode> {
+fn read_proxy(section: &Section<'_>, has_transcoder: bool) -> Option<Mode> {
     section.not_needed(&["name", "concurrency_num"]);
     let extend = section.section("extend_config");
     let sub_protocol = extend
@@ -237,27 +312,41 @@ fn read_proxy(section: &Section<'_>) -> Option<Mode> {
         accepts
     };
     let accepts = read("downstream_protocol")?;
-    if let Some(upstream) = read("upstream_protocol")
-        && !upstream.is_part_of(&accepts)
+    let converts =
+        |upstream: &Accepts| accepts.http.is_some() && (upstream.http.is_some() || has_transcoder);
+    if read("upstream_protocol")
+        .is_some_and(|upstream| !upstream.is_part_of(&accepts) && !converts(&upstream))
     {
         section.warn(
             "upstream_protocol",
-            "has no effect: requests are forwarded in their original protocol",
+            "has no effect: only a transcoder converts between HTTP and an RPC protocol",
         );
     }
+    let upstream = section
+        .text("upstream_protocol")
+        .and_then(HttpVersion::parse);
     let router = section
         .text("router_config_name")
         .unwrap_or_default()
         .to_owned();
-    Some(Mode::Requests { accepts, router })
+    Some(Mode::Requests {
+        accepts,
+        router,
+        upstream,
+        fallback: None,
+    })
 }
 
 fn read_protocols(name: &str) -> Option<Accepts> {
-    let http = match name {
-        "Http1" => Some(Http::One),
-        "Http2" => Some(Http::Two),
-        "Auto" => Some(Http::Any),
-        _ => None,
+    let has = |wanted| {
+        name.split(',')
+            .any(|part| part.trim() == wanted || part.trim() == "Auto")
+    };
+    let http = match (has("Http1"), has("Http2")) {
+        (true, true) => Some(Http::Any),
+        (true, false) => Some(Http::One),
+        (false, true) => Some(Http::Two),
+        (false, false) => None,
     };
     let mut calls = Vec::new();
     for part in name.split(',') {
@@ -285,7 +374,7 @@ impl Accepts {
     }
 }
 
-fn read_tcp(section: &Section<'_>, clusters: &Clusters) -> Option<Mode> {
+fn read_tcp(section: &Section<'_>, clusters: &Clusters) -> Option<TcpProxy> {
     section.not_needed(&["stat_prefix"]);
     let routes = section.sections("routes");
     let name = match section.text("cluster") {
@@ -298,6 +387,14 @@ fn read_tcp(section: &Section<'_>, clusters: &Clusters) -> Option<Mode> {
             name
         }
     };
+    for route in &routes {
+        if route.text("cluster").is_some_and(|other| other != name) {
+            route.warn(
+                "cluster",
+                format!("has no effect: all connections go to {name:?}"),
+            );
+        }
+    }
     let cluster = clusters.get(name).cloned();
     if cluster.is_none() {
         section.warn(
@@ -305,7 +402,7 @@ fn read_tcp(section: &Section<'_>, clusters: &Clusters) -> Option<Mode> {
             format!("unknown cluster {name:?}: connections will be closed"),
         );
     }
-    Some(Mode::Tcp {
+    Some(TcpProxy {
         target: Target {
             name: name.to_owned(),
             group: 0,

@@ -14,15 +14,18 @@ use std::time::Duration;
 use std::{fs, thread};
 
 pub(crate) use diwan_document::{Node, Value, parse};
-pub(crate) use listener::{Http, Listener, Mode};
-use listener::{read_address, read_listener};
+pub(crate) use listener::{Http, HttpVersion, Listener, Mode, TcpProxy};
+use listener::{Shared, read_address, read_listener};
 pub use section::Diagnostic;
 pub(crate) use section::{Report, Section};
 pub(crate) use tls::{ClientContext, ServerContext, read_client_tls, read_server_tls};
 
 use crate::access_log::Digests;
 use crate::cluster::{Cluster, Clusters, Metadata, Registry, read_clusters};
+use crate::filter::Environment;
 use crate::route::{Router, read_router};
+use crate::wasm::Plugins;
+use crate::zipkin::Reporter;
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
@@ -38,6 +41,8 @@ pub(crate) struct Snapshot {
     pub(crate) routers: BTreeMap<String, Arc<Router>>,
     /// Listeners by name.
     pub(crate) listeners: BTreeMap<String, Arc<Listener>>,
+    /// The WebAssembly filters of all listeners.
+    pub(crate) plugins: Vec<Arc<crate::wasm::Plugin>>,
     pub(crate) admin: Option<SocketAddr>,
     pub(crate) prometheus: Option<Prometheus>,
     pub(crate) graceful_timeout: Duration,
@@ -156,6 +161,25 @@ pub(crate) fn files(folder: &str) -> std::io::Result<Vec<String>> {
     Ok(files)
 }
 
+/// Converts a node to JSON. Strings for which `is_secret` returns true are redacted.
+pub(crate) fn to_json(node: &Node, is_secret: &dyn Fn(&str) -> bool) -> serde_json::Value {
+    use serde_json::Value as Json;
+    match &node.value {
+        Value::Null => Json::Null,
+        Value::Bool(value) => Json::Bool(*value),
+        Value::Number(text) => serde_json::from_str(text).unwrap_or_default(),
+        Value::Text(text) if is_secret(text) => "(private key redacted)".into(),
+        Value::Text(text) => text.clone().into(),
+        Value::List(items) => items.iter().map(|item| to_json(item, is_secret)).collect(),
+        Value::Map(entries) => {
+            let entries = entries
+                .iter()
+                .map(|entry| (entry.key.clone(), to_json(&entry.node, is_secret)));
+            Json::Object(entries.collect())
+        }
+    }
+}
+
 /// Parses labels of the form `{"filter_metadata": {"mosn.lb": {KEY: VALUE}}}`.
 pub(crate) fn read_metadata(section: &Section<'_>, key: &str) -> Metadata {
     let labels = section.section(key).and_then(|outer| {
@@ -168,10 +192,25 @@ pub(crate) fn read_metadata(section: &Section<'_>, key: &str) -> Metadata {
         .collect()
 }
 
+/// Top-level keys of features that the proxy does not have.
+const OUT_OF_SCOPE: [(&str, &str); 5] = [
+    ("dynamic_resources", "xDS"),
+    ("static_resources", "xDS"),
+    ("node", "xDS"),
+    ("layered_runtime", "xDS"),
+    (
+        "third_part_codec",
+        "loading codecs from Go plugins or WebAssembly",
+    ),
+];
+
 fn read(report: &Report, file: &str, tree: Node, before: Option<&Snapshot>) -> Option<Snapshot> {
     let root = Section::root(report, file, &tree)?;
     // These keys concern only MOSN's own process.
     root.not_needed(&["inherit_old_mosnconfig", "pprof"]);
+    for (key, feature) in OUT_OF_SCOPE {
+        root.unsupported(key, feature);
+    }
     let stays = root.flag("disable_upgrade") || root.flag("close_graceful");
     let upgrade_folder = root.text("uds_dir").filter(|_| !stays).map(str::to_owned);
     let servers = root.sections("servers");
@@ -219,27 +258,37 @@ fn read(report: &Report, file: &str, tree: Node, before: Option<&Snapshot>) -> O
         )
     });
     let clusters = clusters.unwrap_or_default();
+    let plugins = Plugins::read(&root);
+    let log_base = root
+        .section("plugin")
+        .and_then(|plugin| plugin.text("log_base"));
+    let environment = Environment {
+        clusters: &clusters,
+        plugins: &plugins,
+        log_base: log_base.unwrap_or("."),
+    };
     let mut routers = BTreeMap::new();
     let mut add_router = |section: &Section<'_>| {
-        if let Some(router) = read_router(report, section, &clusters) {
+        if let Some(router) = read_router(report, section, &environment) {
             routers.insert(router.name.clone(), Arc::new(router));
         }
     };
     server.sections("routers").iter().for_each(&mut add_router);
-    let digests = root
+    let (digests, zipkin) = root
         .section("tracing")
-        .and_then(|tracing| Digests::read(&tracing));
+        .map(|tracing| read_tracing(&tracing))
+        .unwrap_or_default();
+    let shared = Shared {
+        environment: &environment,
+        before: before.map(|before| &before.listeners),
+        digests,
+        zipkin,
+        workers,
+    };
     let mut listeners = BTreeMap::new();
     for section in server.sections("listeners") {
-        let known = before.map(|before| &before.listeners);
-        if let Some(listener) = read_listener(
-            &section,
-            &clusters,
-            known,
-            digests.as_ref(),
-            workers,
-            &mut add_router,
-        ) && let Some(earlier) = listeners.insert(listener.name.clone(), Arc::new(listener))
+        if let Some(listener) = read_listener(&section, &shared, &mut add_router)
+            && let Some(earlier) = listeners.insert(listener.name.clone(), Arc::new(listener))
         {
             section.error(
                 "name",
@@ -275,12 +324,14 @@ fn read(report: &Report, file: &str, tree: Node, before: Option<&Snapshot>) -> O
     let graceful_timeout = server
         .duration("graceful_timeout")
         .unwrap_or(Duration::from_secs(30));
+    let plugins = plugins.into_used();
     drop((metrics, servers, root));
     Some(Snapshot {
         clusters,
         registry,
         routers,
         listeners,
+        plugins,
         admin,
         prometheus,
         graceful_timeout,
@@ -289,6 +340,28 @@ fn read(report: &Report, file: &str, tree: Node, before: Option<&Snapshot>) -> O
         tree,
         id: NEXT_ID.fetch_add(1, Relaxed),
     })
+}
+
+fn read_tracing(section: &Section<'_>) -> (Option<Digests>, Option<Arc<Reporter>>) {
+    let (is_on, driver) = (
+        section.flag("enable"),
+        section.text("driver").unwrap_or_default(),
+    );
+    let Some(config) = section.section_or_empty("config") else {
+        return (None, None);
+    };
+    match driver {
+        _ if !is_on => {}
+        "SOFATracer" => return (Digests::read(&config), None),
+        "Zipkin" => return (None, Reporter::read(&config).map(Arc::new)),
+        "PluginDriver" => section.unsupported("driver", "loading Go plugins"),
+        _ => section.warn(
+            "driver",
+            format!("{driver:?} has no effect: only SOFATracer and Zipkin are supported"),
+        ),
+    }
+    config.take_all();
+    (None, None)
 }
 
 /// Parses the registry in `extends`, MOSN's section for extensions.
@@ -329,7 +402,14 @@ fn read_registry(root: &Section<'_>, before: Option<&Arc<Registry>>) -> Option<A
 }
 
 fn read_prometheus(metrics: &Section<'_>) -> Option<Prometheus> {
-    metrics.not_needed(&["shm_zone", "shm_size", "flush_mosn", "lazy_flush", "sample"]);
+    metrics.not_needed(&[
+        "shm_zone",
+        "shm_size",
+        "flush_mosn",
+        "lazy_flush",
+        "sample",
+        "flush_interval",
+    ]);
     for sink in metrics.sections("sinks") {
         let kind = sink.text("type").unwrap_or_default();
         if kind != "prometheus" {

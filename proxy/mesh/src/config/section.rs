@@ -107,6 +107,14 @@ impl<'a> Section<'a> {
         self.say(key, self.line_of(key), text.into(), false);
     }
 
+    /// Reports that `key`, if it is set, belongs to a feature that the proxy does not have.
+    pub(crate) fn unsupported(&self, key: &str, feature: &str) {
+        if self.has(key) {
+            self.not_needed(&[key]);
+            self.warn(key, format!("has no effect: {feature} is not supported"));
+        }
+    }
+
     /// Silently accepts keys that only tune MOSN's internals.
     pub(crate) fn not_needed(&self, keys: &[&str]) {
         for (entry, used) in self.entries.iter().zip(&self.used) {
@@ -302,6 +310,30 @@ impl<'a> Section<'a> {
         Self::new(self.report, self.file, self.way(key), node)
     }
 
+    /// Returns the object at `key`, or an empty one if the key is absent.
+    pub(crate) fn section_or_empty(&self, key: &str) -> Option<Section<'a>> {
+        if self.node(key).is_some() {
+            return self.section(key);
+        }
+        Some(Self {
+            path: self.way(key),
+            entries: &[],
+            used: Vec::new(),
+            ..*self
+        })
+    }
+
+    /// Returns the spelling of a key that this section uses, such as `localJwks` for `local_jwks`.
+    /// Sections that are Protocol Buffers messages in MOSN allow both.
+    pub(crate) fn key<'k>(&self, snake_case: &'k str) -> &'k str
+    where
+        'a: 'k,
+    {
+        let joined = snake_case.replace('_', "");
+        let found = self.entries.iter().find(|entry| same(&entry.key, &joined));
+        found.map_or(snake_case, |entry| &entry.key)
+    }
+
     pub(crate) fn sections(&self, key: &str) -> Vec<Section<'a>> {
         let sections = self
             .list(key)
@@ -345,6 +377,16 @@ impl<'a> Section<'a> {
             }
         }
         sections
+    }
+
+    /// Returns the keys that have not been read, including those with an empty value.
+    pub(crate) fn unread_keys(&self) -> Vec<&'a str> {
+        let unread = self
+            .entries
+            .iter()
+            .zip(&self.used)
+            .filter(|(_, used)| !used.get());
+        unread.map(|(entry, _)| entry.key.as_str()).collect()
     }
 
     /// Marks all keys as used and returns the raw entries.

@@ -1,4 +1,4 @@
-use diwan_net::{ClientAuth, ClientTls, Pem, ServerTls};
+use diwan_net::{ClientAuth, ClientTls, Curves, Pem, ServerTls};
 
 use super::{Section, read_file};
 use crate::cluster::{HostTls, hash_of};
@@ -16,6 +16,7 @@ pub(crate) struct ClientContext {
     pem: Pem,
     server_name: Option<String>,
     verify: bool,
+    curves: Curves,
 }
 
 /// Returns PEM data that is given inline or as a file path.
@@ -50,6 +51,22 @@ fn read_context(section: &Section<'_>) -> Option<Pem> {
     })
 }
 
+/// Adds the curves of `ecdh_curves`, a comma-separated list.
+fn read_curves(section: &Section<'_>, curves: &mut Curves) {
+    for name in section
+        .text("ecdh_curves")
+        .into_iter()
+        .flat_map(|names| names.split(','))
+    {
+        if !curves.add(name.trim()) {
+            section.warn(
+                "ecdh_curves",
+                format!("{name:?} has no effect: expected X25519, P256 or P384"),
+            );
+        }
+    }
+}
+
 pub(crate) fn read_server_tls(
     chain: &Section<'_>,
     optional: bool,
@@ -58,11 +75,12 @@ pub(crate) fn read_server_tls(
     let mut sections = chain.sections("tls_context_set");
     sections.extend(chain.section("tls_context"));
     let mut auth = ClientAuth::None;
-    let mut contexts = Vec::new();
+    let (mut contexts, mut curves) = (Vec::new(), Curves::default());
     for section in &sections {
         let Some(mut pem) = read_context(section) else {
             continue;
         };
+        read_curves(section, &mut curves);
         if pem.alpn.is_empty() {
             pem.alpn = alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
         }
@@ -82,7 +100,7 @@ pub(crate) fn read_server_tls(
     if contexts.is_empty() {
         return None;
     }
-    match ServerTls::from_pem(contexts, auth) {
+    match ServerTls::with_curves(contexts, auth, &curves) {
         Ok(tls) => Some(ServerContext { tls, optional }),
         Err(error) => {
             chain.error("tls_context", error.to_string());
@@ -94,8 +112,13 @@ pub(crate) fn read_server_tls(
 pub(crate) fn read_client_tls(section: &Section<'_>) -> Option<ClientContext> {
     let pem = read_context(section)?;
     let verify = !section.flag("insecure_skip");
+    // This key concerns only a listener, also in MOSN.
+    section.not_needed(&["verify_client"]);
+    let mut curves = Curves::default();
+    read_curves(section, &mut curves);
     Some(ClientContext {
         pem,
+        curves,
         server_name: section.text("server_name").map(str::to_owned),
         verify,
     })
@@ -106,13 +129,14 @@ impl ClientContext {
     /// else `own_name`.
     pub(crate) fn for_host(&self, own_name: &str) -> Result<HostTls, String> {
         let name = self.server_name.as_deref().unwrap_or(own_name);
-        let tls = ClientTls::from_pem(&self.pem, name, self.verify);
+        let tls = ClientTls::with_curves(&self.pem, name, self.verify, &self.curves);
         let fingerprint = hash_of(&(
             &self.pem.ca,
             &self.pem.chain,
             &self.pem.key,
             name,
             self.verify,
+            format!("{:?}", self.curves),
         ));
         Ok(HostTls {
             tls: tls.map_err(|error| error.to_string())?,

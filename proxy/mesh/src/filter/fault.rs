@@ -1,10 +1,10 @@
 use std::time::Duration;
 
-use super::{Filter, Phase, Verdict, cluster_of};
+use super::{Filter, Phase, Verdict};
 use crate::config::Section;
 use crate::failure::{Cause, Failure};
 use crate::request::Request;
-use crate::route::Route;
+use crate::route::{Action, Route};
 use crate::worker::random_percent;
 
 /// The `fault` filter, which delays or aborts a percentage of requests for fault injection.
@@ -50,7 +50,7 @@ impl Filter for Fault {
     }
 
     fn check(&self, request: &dyn Request, route: Option<&Route>) -> Verdict {
-        let is_for = |cluster: &String| cluster_of(route) == Some(cluster.as_str());
+        let is_for = |cluster: &String| cluster_of(request, route) == Some(cluster.as_str());
         let has = |(name, value): &(String, String)| {
             request.header(name).is_some_and(|found| found == *value)
         };
@@ -75,5 +75,17 @@ impl Filter for Fault {
                 abort.map_or(Verdict::Continue, Verdict::Refuse)
             })),
         }
+    }
+}
+
+/// Returns the name of a route's first target cluster.
+fn cluster_of<'r>(request: &dyn Request, route: Option<&'r Route>) -> Option<&'r str> {
+    match &route?.action {
+        Action::Forward(forward) => forward
+            .targets
+            .shares(request)
+            .first()
+            .map(|(_, target)| &*target.name),
+        _ => None,
     }
 }

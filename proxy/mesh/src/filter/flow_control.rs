@@ -76,7 +76,8 @@ impl FlowControl {
 fn read_rule(rule: &Section<'_>) -> Option<serde_json::Value> {
     let number = |key: &str| rule.number::<i64>(key).unwrap_or(0);
     let resource = rule.required("resource")?;
-    rule.not_needed(&["id"]);
+    // Sentinel for Go ignores `grade`, which belongs to the rules of Sentinel for Java.
+    rule.not_needed(&["id", "grade"]);
     let warms_up = number("tokenCalculateStrategy") == 1;
     let paces = number("controlBehavior") == 1;
     let interval = number("statIntervalInMs").clamp(0, 3_600_000);

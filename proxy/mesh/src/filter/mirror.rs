@@ -1,32 +1,38 @@
-use super::{Filter, Phase, Verdict};
+use std::sync::Arc;
+
+use crate::cluster::{Cluster, Host};
 use crate::config::Section;
-use crate::request::Request;
-use crate::route::Route;
 
 /// The `mirror` filter, which enables the `request_mirror_policies` of routes.
-#[derive(Debug)]
-pub(super) struct Mirror {
-    amplification: u32,
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Mirroring {
+    amplification: usize,
+    /// Whether every healthy host of the mirror cluster gets a copy. The proxy then responds with 200
+    /// itself instead of forwarding the request (`mosn/mosn:pkg/filter/stream/mirror/mirror.go`).
+    pub(crate) broadcast: bool,
 }
 
-impl Mirror {
+impl Mirroring {
     pub(super) fn read(section: &Section<'_>) -> Self {
         Self {
             amplification: section.number("amplification").unwrap_or(1).clamp(1, 100),
+            broadcast: section.flag("broadcast"),
         }
     }
-}
 
-impl Filter for Mirror {
-    fn phase(&self) -> Phase {
-        Phase::AfterRoute
-    }
-
-    fn check(&self, _: &dyn Request, _: Option<&Route>) -> Verdict {
-        Verdict::Continue
-    }
-
-    fn copies(&self) -> u32 {
-        self.amplification
+    /// Returns the host for each copy of a request.
+    pub(crate) fn hosts(self, cluster: &Cluster, group: usize) -> Vec<Arc<Host>> {
+        if self.broadcast {
+            return cluster
+                .members()
+                .of(group)
+                .filter(|host| host.is_healthy())
+                .cloned()
+                .collect();
+        }
+        let now = std::time::Instant::now();
+        (0..self.amplification)
+            .filter_map(|_| cluster.choose(group, None, &[], now))
+            .collect()
     }
 }

@@ -3,7 +3,9 @@
 mod demo;
 mod fault;
 mod flow_control;
+mod gzip;
 mod ip_access;
+mod jwt;
 mod mirror;
 mod payload_limit;
 mod plugin;
@@ -15,12 +17,18 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
+pub(crate) use gzip::Gzip;
+pub(crate) use mirror::Mirroring;
+pub(crate) use payload_limit::PayloadLimit;
 pub(crate) use plugin::Process;
 
+use crate::cluster::{Clusters, OutlierRule};
 use crate::config::Section;
 use crate::failure::{Cause, Failure};
 use crate::request::Request;
-use crate::route::{Action, Route, Router};
+use crate::route::{HeaderOptions, Route, Router};
+use crate::transcode::{self, Transcoder};
+use crate::wasm::{Plugin, Plugins};
 
 /// The point at which a filter runs (`mosn/api:stream_filter.go`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +44,54 @@ pub(crate) enum Verdict {
     Refuse(Failure),
     /// The decision is asynchronous. Other requests continue in the meantime.
     Wait(Pin<Box<dyn Future<Output = Verdict>>>),
+    /// Continues after changing the request's headers.
+    Edit(HeaderOptions),
+    /// Continues, with work that the protocol's code does on the filter's behalf.
+    Extend(Extension),
+}
+
+impl Verdict {
+    /// Waits until the verdict is no longer [`Verdict::Wait`].
+    pub(crate) async fn settled(mut self) -> Self {
+        while let Self::Wait(next) = self {
+            self = next.await;
+        }
+        self
+    }
+}
+
+/// A filter's part in the later stages of a request. A protocol ignores those that it cannot use.
+#[derive(Clone, Debug)]
+pub(crate) enum Extension {
+    /// Limits a request body whose length is not known in advance.
+    BodyLimit(PayloadLimit),
+    Gzip(Arc<Gzip>),
+    Mirror(Mirroring),
+    Outliers(Arc<OutlierRule>),
+    Transcode(Arc<Transcoder>),
+    Wasm(Arc<Plugin>),
+}
+
+/// An extension is itself a filter that applies it to every request.
+impl Filter for Extension {
+    fn phase(&self) -> Phase {
+        match self {
+            Self::Wasm(_) => Phase::BeforeRoute,
+            _ => Phase::AfterRoute,
+        }
+    }
+
+    fn check(&self, _: &dyn Request, _: Option<&Route>) -> Verdict {
+        Verdict::Extend(self.clone())
+    }
+}
+
+/// The parts of a configuration that filters refer to.
+pub(crate) struct Environment<'a> {
+    pub(crate) clusters: &'a Clusters,
+    pub(crate) plugins: &'a Plugins,
+    /// The log directory of plugin processes.
+    pub(crate) log_base: &'a str,
 }
 
 /// A configured stream filter.
@@ -50,30 +106,37 @@ pub(crate) trait Filter: Debug + Send + Sync {
     fn process(&self) -> Option<&Arc<Process>> {
         None
     }
-
-    /// Returns the number of copies of each request to send to the route's mirror cluster.
-    fn copies(&self) -> u32 {
-        0
-    }
-
-    /// Returns the number of bytes of a body of unknown length that must be read before the filter
-    /// runs.
-    fn body_bytes_max(&self) -> Option<u64> {
-        None
-    }
 }
 
 /// Creates a filter of the given type, or reports a warning if the type is unknown.
-pub(crate) fn read_filter(kind: &str, config: &Section<'_>) -> Option<Arc<dyn Filter>> {
+pub(crate) fn read_filter(
+    kind: &str,
+    config: &Section<'_>,
+    environment: &Environment<'_>,
+) -> Option<Arc<dyn Filter>> {
     Some(match kind {
         "fault" => Arc::new(fault::Fault::read(config)),
         "flowControlFilter" => Arc::new(flow_control::FlowControl::read(config)),
         "ip_access" => Arc::new(ip_access::IpAccess::read(config)),
-        "payload_limit" => Arc::new(payload_limit::PayloadLimit::read(config)),
+        "payload_limit" => Arc::new(PayloadLimit::read(config)),
         "demo" => Arc::new(demo::Demo::read(config)),
-        "mirror" => Arc::new(mirror::Mirror::read(config)),
-        "demo_plugin" => Arc::new(plugin::Plugin::read_demo(config)),
-        "plugin" => Arc::new(plugin::Plugin::read(config)?),
+        "mirror" => Arc::new(Extension::Mirror(Mirroring::read(config))),
+        "demo_plugin" => Arc::new(plugin::Plugin::read_demo(config, environment.log_base)),
+        "plugin" => Arc::new(plugin::Plugin::read(config, environment.log_base)?),
+        "gzip" => Arc::new(Extension::Gzip(Arc::new(Gzip::read(config)))),
+        "fault_tolerance" => Arc::new(Extension::Outliers(Arc::new(OutlierRule::read(config)?))),
+        "jwt_authn" => Arc::new(jwt::JwtAuthn::read(config, environment.clusters)),
+        "proxywasm" => Arc::new(Extension::Wasm(
+            environment
+                .plugins
+                .read_filter(config, environment.clusters)?,
+        )),
+        "transcoder" => Arc::new(transcode::Rules::read(config)),
+        // In older versions of MOSN, this filter responded to heartbeats. The proxy always does.
+        "healthcheck" => {
+            config.take_all();
+            return None;
+        }
         other => {
             config.warn("", format!("unknown filter {other:?} is ignored"));
             config.take_all();
@@ -104,13 +167,13 @@ impl Default for Progress {
 }
 
 impl Progress {
-    /// Resumes the filter chain. The route is final once this returns [`Verdict::Continue`].
+    /// Resumes the filter chain. Returns `None` at its end, when the route is final.
     pub(crate) fn advance(
         &mut self,
         chain: &Chain,
         router: Option<&Router>,
         request: &dyn Request,
-    ) -> Verdict {
+    ) -> Option<Verdict> {
         loop {
             while let Some((kind, filter)) = chain.get(self.next) {
                 self.next += 1;
@@ -122,11 +185,11 @@ impl Progress {
                 }
                 match checked(kind, || filter.check(request, route)) {
                     Verdict::Continue => {}
-                    other => return other,
+                    other => return Some(other),
                 }
             }
             if self.phase == Phase::AfterRoute {
-                return Verdict::Continue;
+                return None;
             }
             self.route = router.and_then(|router| router.find(request)).cloned();
             (self.phase, self.next) = (Phase::AfterRoute, 0);
@@ -151,14 +214,6 @@ fn checked(kind: &str, check: impl FnOnce() -> Verdict) -> Verdict {
         }
         Ok(verdict) => verdict,
         Err(_) => panicked(kind),
-    }
-}
-
-/// Returns the name of a route's first target cluster.
-fn cluster_of(route: Option<&Route>) -> Option<&str> {
-    match &route?.action {
-        Action::Forward(forward) => forward.targets.all().first().map(|target| &*target.name),
-        _ => None,
     }
 }
 

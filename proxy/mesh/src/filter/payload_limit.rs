@@ -1,12 +1,12 @@
-use super::{Filter, Phase, Verdict};
+use super::{Extension, Filter, Phase, Verdict};
 use crate::config::Section;
 use crate::failure::{Cause, Failure};
 use crate::request::Request;
 use crate::route::Route;
 
 /// The `payload_limit` filter, which rejects bodies above a size limit.
-#[derive(Debug)]
-pub(super) struct PayloadLimit {
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PayloadLimit {
     bytes_max: u64,
     status: u16,
 }
@@ -21,6 +21,18 @@ impl PayloadLimit {
             status: section.number("http_status").unwrap_or(413),
         }
     }
+
+    /// Fails if a body of at least `bytes` is too large.
+    pub(crate) fn admit(self, bytes: u64) -> Result<(), Failure> {
+        if self.bytes_max == 0 || bytes <= self.bytes_max {
+            return Ok(());
+        }
+        let text = format!(
+            "the body has {bytes} bytes, the limit is {}",
+            self.bytes_max
+        );
+        Err(Failure::new(Cause::Status(self.status).named(), text))
+    }
 }
 
 impl Filter for PayloadLimit {
@@ -29,19 +41,10 @@ impl Filter for PayloadLimit {
     }
 
     fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
-        let bytes = request.body_bytes();
-        if self.bytes_max == 0 || bytes <= self.bytes_max {
-            return Verdict::Continue;
+        match self.admit(request.body_bytes()) {
+            Err(failure) => Verdict::Refuse(failure.within(request.target())),
+            Ok(()) if request.body_bytes() == 0 => Verdict::Extend(Extension::BodyLimit(*self)),
+            Ok(()) => Verdict::Continue,
         }
-        let text = format!(
-            "{}: the body has {bytes} bytes, the limit is {}",
-            request.target(),
-            self.bytes_max
-        );
-        Verdict::Refuse(Failure::new(Cause::Status(self.status).named(), text))
-    }
-
-    fn body_bytes_max(&self) -> Option<u64> {
-        Some(self.bytes_max)
     }
 }

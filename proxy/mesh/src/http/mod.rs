@@ -1,15 +1,71 @@
-//! Proxying of HTTP/1, HTTP/2 and gRPC, based on hyper. Bodies are streamed, and buffered only when
-//! filters, retries or mirroring need them.
+//! Proxying of HTTP/1, HTTP/2, gRPC and WebSocket.
+//!
+//! `one` and `two` translate between a version's wire format and the messages in `message`. An
+//! `exchange` passes a request through the filters to `forward`, whose `attempts` obtain a response.
+//! Bodies are streams throughout. A WebSocket is a request and a response whose bodies last until
+//! the connection closes.
 
+mod attempts;
 mod body;
 mod exchange;
+mod forward;
+pub(crate) mod grpc;
+mod local;
+mod message;
+mod one;
 mod pool;
-mod request;
-mod response;
-mod serve;
+mod record;
+mod replay;
+mod two;
+mod upload;
 
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(crate) use attempts::Attempts;
+pub(crate) use body::{Body, Chunk, Next, Source};
+use diwan_net::{Serving, Socket};
+pub(crate) use message::{RequestHead, Response, WholeResponse};
+pub(crate) use one::fuzz_messages;
 pub(crate) use pool::Pool;
-pub(crate) use serve::serve;
+
+use crate::config::{Http, Listener};
+use crate::worker::Worker;
+
+/// Maximum size of a message head or of trailers, in bytes. Envoy allows 60 KiB.
+const HEAD_BYTES_MAX: usize = 256 << 10;
+/// Time that a closing connection gets to finish its in-flight requests.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(30);
+/// Idle time after which TCP probes a peer. The proxy sends no HTTP/2 pings, because gRPC servers
+/// close a connection that pings too often.
+const KEEPALIVE: Duration = Duration::from_secs(60);
+
+/// Serves an HTTP connection until it closes.
+pub(crate) fn serve(
+    worker: Rc<Worker>,
+    listener: Arc<Listener>,
+    http: Http,
+    socket: Socket,
+) -> Serving {
+    let is_two = match http {
+        Http::One => false,
+        Http::Two => true,
+        Http::Any => socket.alpn() == Some(b"h2") || socket.unread().starts_with(b"PRI"),
+    };
+    socket.set_keepalive(KEEPALIVE);
+    let caller = Rc::new(exchange::Caller {
+        worker,
+        listener,
+        connection: socket.connection().clone(),
+        is_tls: socket.is_tls(),
+    });
+    if is_two {
+        Box::pin(two::serve(caller, socket))
+    } else {
+        Box::pin(one::serve(caller, socket))
+    }
+}
 
 /// Executor that runs hyper's background tasks on the connection's worker thread.
 #[derive(Clone, Copy, Debug)]

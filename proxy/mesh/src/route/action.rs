@@ -1,11 +1,20 @@
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use diwan_random::random;
 use regex_lite::Regex;
-use serde::{Deserialize, Serialize};
 
+use super::{HeaderRules, Scope, Variable, path};
 use crate::cluster::{Cluster, hash_of};
-use crate::request::Request;
+use crate::config::HttpVersion;
+use crate::failure::{Cause, Failure};
+use crate::request::{Request, cookie};
+use crate::worker::random_percent;
+
+/// The default response timeout (`mosn/mosn:pkg/types/const.go`, GlobalTimeout).
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
 /// The action that a route applies to a request.
 #[derive(Debug)]
@@ -23,15 +32,55 @@ pub(crate) enum Action {
 #[derive(Debug)]
 pub(crate) struct Forward {
     pub(crate) targets: Targets,
-    /// Response timeout. The default is 60 s (`mosn/mosn:pkg/types/const.go`, GlobalTimeout).
-    pub(crate) timeout: Duration,
+    /// The response timeout, if the route sets one.
+    pub(crate) own_timeout: Option<Duration>,
+    /// The version of HTTP towards the hosts, if the route sets one.
+    pub(crate) version: Option<HttpVersion>,
     pub(crate) retry: Option<RetryPolicy>,
     pub(crate) rewrite: Rewrite,
-    pub(crate) request_headers: HeaderOptions,
-    pub(crate) response_headers: Arc<HeaderOptions>,
+    pub(crate) request_headers: HeaderRules,
+    pub(crate) response_headers: HeaderRules,
     /// Request attribute whose hash selects the host.
     pub(crate) hash: Option<HashKey>,
     pub(crate) mirror: Option<Mirror>,
+}
+
+impl Forward {
+    pub(crate) fn timeout(&self) -> Duration {
+        self.own_timeout.unwrap_or(TIMEOUT_DEFAULT)
+    }
+
+    /// Selects the cluster for a request, and the index of its host group. A registry cluster is
+    /// resolved to the cluster of `service`.
+    pub(crate) fn cluster(
+        &self,
+        request: &dyn Request,
+        service: &str,
+    ) -> Result<(Cow<'_, Arc<Cluster>>, usize), Failure> {
+        let no_route = |problem: &str| {
+            Failure::new(Cause::NoRoute, format!("{}: {problem}", request.target()))
+        };
+        let unknown = |name: &str| no_route(&format!("unknown cluster {name}"));
+        let target = self.targets.pick(request).map_err(|name| unknown(&name))?;
+        let cluster = target
+            .cluster
+            .as_ref()
+            .ok_or_else(|| unknown(&target.name))?;
+        let cluster = cluster.for_service(service);
+        let cluster = cluster.ok_or_else(|| {
+            no_route("the limit of registry services per cluster has been reached")
+        })?;
+        Ok((cluster, target.group))
+    }
+
+    /// Returns the cluster and host group that receive copies of this request, if it is sampled.
+    pub(crate) fn mirror_target(&self) -> Option<(&Arc<Cluster>, usize)> {
+        let mirror = self
+            .mirror
+            .as_ref()
+            .filter(|mirror| random_percent() < mirror.percent)?;
+        Some((mirror.target.cluster.as_ref()?, mirror.target.group))
+    }
 }
 
 /// The request attribute used for hash-based load balancing.
@@ -46,15 +95,7 @@ impl HashKey {
     pub(crate) fn hash(&self, request: &dyn Request) -> Option<u64> {
         match self {
             Self::Header(name) => request.header(name).map(|value| hash_of(&*value)),
-            Self::Cookie(name) => {
-                let cookies = request.header("cookie")?;
-                let mut cookies = cookies
-                    .split(';')
-                    .filter_map(|pair| pair.trim().split_once('='));
-                cookies
-                    .find(|(key, _)| key == name)
-                    .map(|(_, value)| hash_of(value))
-            }
+            Self::Cookie(name) => cookie(request, name).map(|value| hash_of(&*value)),
             Self::SourceIp => Some(hash_of(&request.peer().ip())),
         }
     }
@@ -68,6 +109,8 @@ pub(crate) enum Targets {
         total: u32,
         parts: Vec<(u32, Target)>,
     },
+    /// The cluster whose name is the value of a variable, among all clusters.
+    Named(Variable, BTreeMap<String, Target>),
 }
 
 /// A cluster and the subset of its hosts that a route uses.
@@ -81,11 +124,16 @@ pub(crate) struct Target {
 }
 
 impl Targets {
-    pub(crate) fn pick(&self, random: impl FnOnce() -> u32) -> &Target {
-        match self {
+    /// Selects a target, or returns the value of the variable if no cluster has that name.
+    pub(crate) fn pick(&self, request: &dyn Request) -> Result<&Target, String> {
+        Ok(match self {
+            Self::Named(variable, targets) => {
+                let name = variable.value(Scope::of(request)).unwrap_or_default();
+                return targets.get(&*name).ok_or_else(|| name.into_owned());
+            }
             Self::One(target) => target,
             Self::Weighted { total, parts } => {
-                let mut left = random() % total;
+                let mut left = random() as u32 % total;
                 let found = parts.iter().find(|(weight, _)| {
                     let found = left < *weight;
                     left = left.saturating_sub(*weight);
@@ -94,26 +142,23 @@ impl Targets {
                 // A part is always found, because the weights add up to the total.
                 &found.unwrap_or(&parts[0]).1
             }
-        }
+        })
     }
 
     /// Returns the clusters with their shares in percent.
-    pub(crate) fn shares(&self) -> Vec<(u32, &Target)> {
+    pub(crate) fn shares(&self, request: &dyn Request) -> Vec<(u32, &Target)> {
         match self {
-            Self::One(target) => vec![(100, target)],
+            Self::One(_) | Self::Named(..) => self
+                .pick(request)
+                .into_iter()
+                .map(|target| (100, target))
+                .collect(),
             Self::Weighted { total, parts } => {
                 let shares = parts
                     .iter()
                     .map(|(weight, target)| (weight * 100 / total, target));
                 shares.collect()
             }
-        }
-    }
-
-    pub(crate) fn all(&self) -> Vec<&Target> {
-        match self {
-            Self::One(target) => vec![target],
-            Self::Weighted { parts, .. } => parts.iter().map(|(_, target)| target).collect(),
         }
     }
 }
@@ -153,14 +198,29 @@ pub(crate) struct Rewrite {
 }
 
 impl Rewrite {
-    /// Returns the rewritten path, or `None` if no rewrite applies.
-    pub(crate) fn path(&self, path: &str) -> Option<String> {
-        if let Some((prefix, instead)) = &self.prefix {
-            let rest = path.strip_prefix(prefix.as_str())?;
-            return Some(format!("{instead}{rest}"));
-        }
-        let (regex, instead) = self.regex.as_ref()?;
-        Some(regex.replace_all(path, instead.as_str()).into_owned())
+    /// Returns the rewritten and encoded path, or `None` if no rewrite applies. `normal` is the
+    /// normalised form of `raw`.
+    pub(crate) fn path(&self, raw: &str, normal: &str) -> Option<String> {
+        let rewritten = if let Some((prefix, instead)) = &self.prefix {
+            let rest = normal.strip_prefix(prefix.as_str())?;
+            // Keep escapes such as `%2F` in the rest, unless normalisation also removed segments.
+            let is_same =
+                |raw: &&str| percent_encoding::percent_decode_str(raw).decode_utf8_lossy() == rest;
+            let rest = raw
+                .strip_prefix(prefix.as_str())
+                .filter(is_same)
+                .map_or_else(|| path::encode(rest), Cow::Borrowed);
+            format!("{}{rest}", path::encode_target(instead))
+        } else {
+            let (regex, instead) = self.regex.as_ref()?;
+            let rewritten = regex.replace_all(normal, instead.as_str());
+            (rewritten != normal).then(|| path::encode(&rewritten).into_owned())?
+        };
+        Some(if rewritten.starts_with('/') {
+            rewritten
+        } else {
+            format!("/{rewritten}")
+        })
     }
 }
 
@@ -170,27 +230,6 @@ pub(crate) struct Redirect {
     pub(crate) path: Option<String>,
     pub(crate) host: Option<String>,
     pub(crate) scheme: Option<String>,
-}
-
-/// Headers to add and remove while forwarding.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub(crate) struct HeaderOptions {
-    /// Name, value, and whether to append instead of replacing an existing header.
-    pub(crate) add: Vec<(String, String, bool)>,
-    pub(crate) remove: Vec<String>,
-}
-
-impl HeaderOptions {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.add.is_empty() && self.remove.is_empty()
-    }
-
-    /// Appends the options of an outer scope, so that those closest to the route apply first.
-    pub(crate) fn and(mut self, outer: &Self) -> Self {
-        self.add.extend(outer.add.iter().cloned());
-        self.remove.extend(outer.remove.iter().cloned());
-        self
-    }
 }
 
 /// Settings for mirroring requests to another cluster.

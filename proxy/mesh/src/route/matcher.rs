@@ -1,17 +1,27 @@
+//! The match conditions of routes (`mosn/mosn:pkg/router/virtualhost.go`, `NewRouteBase`).
+
 use regex_lite::Regex;
 
+use super::expression::Condition;
+use super::{Scope, Variable};
+use crate::config::Section;
 use crate::request::Request;
 
-/// The match conditions of a route. A route with a path condition never matches RPC calls.
+/// The conditions of a route. A route without any matches every request, and a route with a path
+/// condition never matches RPC calls.
 #[derive(Debug, Default)]
 pub(crate) struct Matcher {
     pub(crate) path: Option<PathMatch>,
-    pub(crate) headers: Vec<HeaderMatch>,
+    method: Option<String>,
+    headers: Vec<HeaderMatch>,
+    variables: Vec<VariableMatch>,
+    expressions: Vec<(String, Condition)>,
 }
 
 #[derive(Debug)]
 pub(crate) enum PathMatch {
     Prefix(String),
+    /// Compared without regard to letter case.
     Exact(String),
     Regex(Regex),
 }
@@ -23,12 +33,29 @@ pub(crate) struct HeaderMatch {
 }
 
 #[derive(Debug)]
+struct VariableMatch {
+    variable: Variable,
+    /// The pattern, without which the condition is false.
+    value: Option<Pattern>,
+    /// Whether `or` instead of `and` joins this condition to the next.
+    is_or: bool,
+}
+
+#[derive(Debug)]
 pub(crate) enum Pattern {
     /// The service pattern `.*`, which matches every call, even one whose service cannot be
     /// decoded.
     Any,
     Text(String),
     Regex(Regex),
+}
+
+pub(crate) enum Mismatch<'a> {
+    Path(&'a PathMatch),
+    Method(&'a str),
+    Header(&'a HeaderMatch),
+    Variables,
+    Expression(&'a str),
 }
 
 impl Matcher {
@@ -43,26 +70,110 @@ impl Matcher {
         {
             return Some(Mismatch::Path(wanted));
         }
-        let mut headers = self.headers.iter();
-        if let Some(header) = headers.find(|header| !header.matches(request)) {
+        if let Some(method) = &self.method
+            && request.http().is_none_or(|http| http.method != method)
+        {
+            return Some(Mismatch::Method(method));
+        }
+        if let Some(header) = self.headers.iter().find(|header| !header.matches(request)) {
             return Some(Mismatch::Header(header));
         }
-        // A route without any condition matches nothing.
-        (self.path.is_none() && self.headers.is_empty()).then_some(Mismatch::Empty)
+        let mut groups = self.variables.split_inclusive(|condition| condition.is_or);
+        if !self.variables.is_empty()
+            && !groups.any(|group| group.iter().all(|condition| condition.matches(request)))
+        {
+            return Some(Mismatch::Variables);
+        }
+        let failed = self
+            .expressions
+            .iter()
+            .find(|(_, condition)| !condition.holds(request));
+        failed.map(|(text, _)| Mismatch::Expression(text))
+    }
+
+    /// Parses a `match` section. MOSN uses only one kind of condition, so the keys of the other
+    /// kinds stay unread and are reported as having no effect.
+    pub(super) fn read(section: &Section<'_>) -> Option<Self> {
+        let mut matcher = Self {
+            path: PathMatch::read(section),
+            ..Self::default()
+        };
+        if matcher.path.is_none() && section.has("variables") {
+            let conditions = section.sections("variables");
+            matcher.variables = conditions
+                .iter()
+                .map(VariableMatch::read)
+                .collect::<Option<_>>()?;
+        } else if matcher.path.is_none() && section.has("dsl_expressions") {
+            matcher.expressions = section
+                .sections("dsl_expressions")
+                .iter()
+                .filter_map(read_expression)
+                .collect();
+        } else {
+            matcher.read_headers(&section.sections("headers"))?;
+        }
+        Some(matcher)
+    }
+
+    fn read_headers(&mut self, headers: &[Section<'_>]) -> Option<()> {
+        for header in headers {
+            let name = header.required("name")?.to_owned();
+            let value = header.text("value").unwrap_or_default();
+            let is_regex = header.flag("regex");
+            if name == "method" && self.path.is_some() {
+                self.method = Some(value.to_owned());
+                continue;
+            }
+            // MOSN ignores `regex` if `service` is the only condition
+            // (`mosn/mosn:pkg/router/rpc_rule.go`).
+            let is_service = name == "service" && headers.len() == 1 && self.path.is_none();
+            let value = match value {
+                ".*" if is_service => Pattern::Any,
+                _ if is_regex && !is_service => Pattern::Regex(read_regex(header, "value", value)?),
+                ".*" => {
+                    header.warn(
+                        "value",
+                        "is compared literally here: add \"regex\": true to match any value",
+                    );
+                    Pattern::Text(value.to_owned())
+                }
+                _ => Pattern::Text(value.to_owned()),
+            };
+            self.headers.push(HeaderMatch { name, value });
+        }
+        Some(())
     }
 }
 
-pub(crate) enum Mismatch<'a> {
-    Path(&'a PathMatch),
-    Header(&'a HeaderMatch),
-    Empty,
+fn read_expression(section: &Section<'_>) -> Option<(String, Condition)> {
+    let text = section.text("expression")?;
+    let condition = Condition::parse(text).unwrap_or_else(|error| {
+        section.warn(
+            "expression",
+            format!("is not supported, so the route never matches: {error}"),
+        );
+        Condition::Constant(false)
+    });
+    Some((text.to_owned(), condition))
 }
 
 impl PathMatch {
-    fn matches(&self, path: &str) -> bool {
+    pub(crate) fn read(section: &Section<'_>) -> Option<Self> {
+        if let Some(prefix) = section.text("prefix") {
+            Some(Self::Prefix(prefix.to_owned()))
+        } else if let Some(path) = section.text("path") {
+            Some(Self::Exact(path.to_owned()))
+        } else {
+            read_regex(section, "regex", section.text("regex")?).map(Self::Regex)
+        }
+    }
+
+    pub(crate) fn matches(&self, path: &str) -> bool {
         match self {
             Self::Prefix(prefix) => path.starts_with(prefix),
-            Self::Exact(exact) => path == exact,
+            Self::Exact(exact) if exact.is_ascii() => path.eq_ignore_ascii_case(exact),
+            Self::Exact(exact) => path.to_lowercase() == exact.to_lowercase(),
             Self::Regex(regex) => regex.is_match(path),
         }
     }
@@ -79,12 +190,57 @@ impl HeaderMatch {
     }
 }
 
+impl VariableMatch {
+    fn read(section: &Section<'_>) -> Option<Self> {
+        let text = section
+            .text("value")
+            .map(|value| Pattern::Text(value.to_owned()));
+        let value = match section.text("regex") {
+            Some(regex) => Some(Pattern::Regex(read_regex(section, "regex", regex)?)),
+            None => text,
+        };
+        let model = section.text("model").unwrap_or("and").to_ascii_lowercase();
+        if model != "and" && model != "or" {
+            section.error("model", format!("{model:?} is neither \"and\" nor \"or\""));
+        }
+        Some(Self {
+            variable: read_variable(section, "name")?,
+            value,
+            is_or: model == "or",
+        })
+    }
+
+    fn matches(&self, request: &dyn Request) -> bool {
+        let value = self.variable.value(Scope::of(request)).unwrap_or_default();
+        self.value
+            .as_ref()
+            .is_some_and(|pattern| pattern.matches(&value))
+    }
+}
+
 impl Pattern {
-    pub(crate) fn matches(&self, value: &str) -> bool {
+    fn matches(&self, value: &str) -> bool {
         match self {
-            Self::Any => true,
+            Self::Any => !value.is_empty(),
             Self::Text(text) => text == value,
             Self::Regex(regex) => regex.is_match(value),
         }
     }
+}
+
+pub(super) fn read_variable(section: &Section<'_>, key: &str) -> Option<Variable> {
+    let name = section.required(key)?;
+    Some(Variable::parse(name).unwrap_or_else(|| {
+        section.warn(key, format!("unknown variable {name:?} is always empty"));
+        Variable::Unknown
+    }))
+}
+
+pub(crate) fn read_regex(section: &Section<'_>, key: &str, text: &str) -> Option<Regex> {
+    let regex = Regex::new(text);
+    regex
+        .map_err(|error| {
+            section.error(key, format!("invalid regular expression {text:?}: {error}"))
+        })
+        .ok()
 }

@@ -1,16 +1,20 @@
 //! Request routing: selects a virtual host by authority, then its first matching route.
 
 mod action;
+mod expression;
+mod header_rules;
 mod matcher;
+pub(crate) mod path;
 mod read;
+mod variable;
 
 use std::sync::Arc;
 
-pub(crate) use action::{
-    Action, Forward, HeaderOptions, Mirror, Redirect, RetryPolicy, Rewrite, Target, Targets,
-};
-pub(crate) use matcher::{HeaderMatch, Matcher, Mismatch, PathMatch, Pattern};
+pub(crate) use action::{Action, Forward, Mirror, Redirect, RetryPolicy, Rewrite, Target, Targets};
+pub(crate) use header_rules::{HeaderOptions, HeaderRules};
+pub(crate) use matcher::{HeaderMatch, Matcher, Mismatch, PathMatch, Pattern, read_regex};
 pub(crate) use read::read_router;
+pub(crate) use variable::{Scope, Variable};
 
 use crate::filter::Filter;
 use crate::request::Request;
@@ -42,9 +46,9 @@ pub(crate) struct Route {
 }
 
 impl Router {
-    /// Returns the virtual host for an authority: an exact match, else the longest `*.suffix`, else
-    /// `*`.
-    pub(crate) fn host(&self, authority: Option<&str>) -> Option<&VirtualHost> {
+    /// Returns the virtual host for a request's authority: an exact match, else the longest
+    /// `*.suffix`, else `*` (`mosn/mosn:pkg/router/routers_impl.go`).
+    pub(crate) fn host(&self, request: &dyn Request) -> Option<&VirtualHost> {
         // Fast path for the common case of a single catch-all virtual host.
         if let [only] = self.hosts.as_slice()
             && let [domain] = only.domains.as_slice()
@@ -52,19 +56,25 @@ impl Router {
         {
             return Some(only);
         }
-        let authority = authority.unwrap_or_default().to_ascii_lowercase();
-        // A domain matches the authority with or without its port.
-        let bare = match authority.rsplit_once(':') {
-            Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
-            _ => &authority,
-        };
-        let rank = |domain: &str| match domain.strip_prefix('*') {
-            Some("") => Some(0),
-            Some(suffix) if bare.len() > suffix.len() && bare.ends_with(suffix) => {
-                Some(domain.len())
-            }
-            None if domain == authority || domain == bare => Some(usize::MAX),
-            _ => None,
+        let authority = request.authority().unwrap_or_default().to_ascii_lowercase();
+        let (name, port) = split_port(&authority);
+        let rank = |domain: &str| {
+            let (pattern, wanted_port) = split_port(domain);
+            let port_rank = match wanted_port {
+                "" | "*" if pattern == "*" => return Some((0, 0, 0)),
+                _ if wanted_port == port => 2,
+                "*" => 1,
+                // MOSN ignores a domain without a port here. The proxy uses it if nothing else matches.
+                "" => 0,
+                _ => return None,
+            };
+            let kind = match pattern.strip_prefix('*') {
+                Some(suffix) if name.len() > suffix.len() && name.ends_with(suffix) => 1,
+                None if pattern == name => 2,
+                _ => return None,
+            };
+            let kind = if port_rank == 0 { kind - 3 } else { kind };
+            Some((kind, port_rank, pattern.len()))
         };
         let best = self.hosts.iter().filter_map(|host| {
             let ranks = host.domains.iter().filter_map(|domain| rank(domain));
@@ -76,9 +86,17 @@ impl Router {
     }
 
     pub(crate) fn find(&self, request: &dyn Request) -> Option<&Arc<Route>> {
-        let host = self.host(request.authority())?;
+        let host = self.host(request)?;
         host.routes
             .iter()
             .find(|route| route.matcher.matches(request))
     }
+}
+
+/// Splits an authority or a domain pattern into its name and its port, which may be empty.
+fn split_port(authority: &str) -> (&str, &str) {
+    authority
+        .rsplit_once(':')
+        .filter(|(_, port)| !port.contains(']'))
+        .unwrap_or((authority, ""))
 }

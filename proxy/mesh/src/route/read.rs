@@ -1,34 +1,30 @@
 //! Parsing of the router configuration.
 
 use std::sync::Arc;
-use std::time::Duration;
-
-use regex_lite::Regex;
 
 use super::action::HashKey;
+use super::matcher::read_variable;
 use super::{
-    Action, Forward, HeaderMatch, HeaderOptions, Matcher, Mirror, PathMatch, Pattern, Redirect,
-    RetryPolicy, Rewrite, Route, Router, Target, Targets, VirtualHost,
+    Action, Forward, HeaderRules, Matcher, Mirror, PathMatch, Redirect, RetryPolicy, Rewrite,
+    Route, Router, Target, Targets, VirtualHost, read_regex,
 };
-use crate::cluster::{Clusters, Metadata};
-use crate::config::{Report, Section, files, read_metadata, read_tree};
-use crate::filter;
-
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
+use crate::cluster::Metadata;
+use crate::config::{HttpVersion, Report, Section, files, read_metadata, read_tree};
+use crate::filter::{self, Environment};
 
 /// The objects that routes refer to by name.
 struct Context<'c> {
-    clusters: &'c Clusters,
+    environment: &'c Environment<'c>,
 }
 
 pub(crate) fn read_router(
     report: &Report,
     section: &Section<'_>,
-    clusters: &Clusters,
+    environment: &Environment<'_>,
 ) -> Option<Router> {
-    let context = Context { clusters };
+    let context = Context { environment };
     let name = section.required("router_config_name")?.to_owned();
-    let outer = read_headers(section);
+    let outer = HeaderRules::read(section);
     let mut hosts: Vec<_> = section
         .sections("virtual_hosts")
         .iter()
@@ -52,25 +48,8 @@ pub(crate) fn read_router(
     Some(Router { name, hosts })
 }
 
-fn read_headers(section: &Section<'_>) -> [HeaderOptions; 2] {
-    ["request", "response"].map(|side| {
-        let added = section.sections(&format!("{side}_headers_to_add"));
-        let add = added.iter().filter_map(|option| {
-            let header = option.section("header")?;
-            let key = header.required("key")?.to_owned();
-            let value = header.text("value").unwrap_or_default().to_owned();
-            Some((key, value, option.flag("append")))
-        });
-        let removed = section.texts(&format!("{side}_headers_to_remove"));
-        HeaderOptions {
-            add: add.collect(),
-            remove: removed.into_iter().map(str::to_owned).collect(),
-        }
-    })
-}
-
 impl Context<'_> {
-    fn virtual_host(&self, section: &Section<'_>, outer: &[HeaderOptions; 2]) -> VirtualHost {
+    fn virtual_host(&self, section: &Section<'_>, outer: &[HeaderRules; 2]) -> VirtualHost {
         let name = section.text("name").unwrap_or_default().to_owned();
         let domains: Vec<_> = section
             .texts("domains")
@@ -83,7 +62,7 @@ impl Context<'_> {
                 "is missing: list the host names, or \"*\" for all",
             );
         }
-        let [request, response] = read_headers(section);
+        let [request, response] = HeaderRules::read(section);
         let outer = [request.and(&outer[0]), response.and(&outer[1])];
         let routes = section.sections("routers");
         let routes = routes.iter().enumerate().filter_map(|(index, route)| {
@@ -110,10 +89,12 @@ impl Context<'_> {
         &self,
         section: &Section<'_>,
         name: String,
-        outer: &[HeaderOptions; 2],
+        outer: &[HeaderRules; 2],
     ) -> Option<Route> {
-        let found = section.section("match");
-        let matcher = found.as_ref().and_then(read_matcher)?;
+        let matcher = match section.section("match") {
+            Some(conditions) => Matcher::read(&conditions)?,
+            None => Matcher::default(),
+        };
         // Route metadata is only used by a control plane.
         section.not_needed(&["metadata"]);
         let filters = section.section("per_filter_config");
@@ -122,7 +103,10 @@ impl Context<'_> {
             .unwrap_or_default()
             .into_iter()
             .filter_map(|(kind, config)| {
-                Some((kind.to_owned(), filter::read_filter(kind, &config)?))
+                Some((
+                    kind.to_owned(),
+                    filter::read_filter(kind, &config, self.environment)?,
+                ))
             });
         let filters = filters.collect();
         let action = if let Some(direct) = section.section("direct_response") {
@@ -163,7 +147,7 @@ impl Context<'_> {
 
     fn target(&self, section: &Section<'_>, key: &str, wanted: &Metadata) -> Option<Target> {
         let name = section.required(key)?;
-        let cluster = self.clusters.get(name).cloned();
+        let cluster = self.environment.clusters.get(name).cloned();
         if cluster.is_none() {
             section.warn(
                 key,
@@ -181,11 +165,27 @@ impl Context<'_> {
         &self,
         section: &Section<'_>,
         matcher: &Matcher,
-        outer: &[HeaderOptions; 2],
+        outer: &[HeaderRules; 2],
     ) -> Option<Forward> {
         let wanted = read_metadata(section, "metadata_match");
         let weighted = section.sections("weighted_clusters");
-        let targets = if weighted.is_empty() {
+        let targets = if weighted.is_empty()
+            && !section.has("cluster_name")
+            && section.has("cluster_variable")
+        {
+            let targets = self.environment.clusters.iter().map(|(name, cluster)| {
+                let target = Target {
+                    name: name.clone(),
+                    group: cluster.group(&wanted),
+                    cluster: Some(cluster.clone()),
+                };
+                (name.clone(), target)
+            });
+            Targets::Named(
+                read_variable(section, "cluster_variable")?,
+                targets.collect(),
+            )
+        } else if weighted.is_empty() {
             Targets::One(self.target(section, "cluster_name", &wanted)?)
         } else {
             section.not_needed(&["cluster_name"]);
@@ -216,14 +216,14 @@ impl Context<'_> {
             retry.flag("retry_on").then_some(policy)
         });
         let prefix = match &matcher.path {
-            Some(PathMatch::Prefix(prefix)) => Some(prefix.clone()),
+            Some(PathMatch::Prefix(prefix) | PathMatch::Exact(prefix)) => Some(prefix.clone()),
             _ => None,
         };
         let prefix_rewrite = section.text("prefix_rewrite").and_then(|instead| {
             if prefix.is_none() {
                 section.warn(
                     "prefix_rewrite",
-                    "has no effect: the route matches no prefix",
+                    "has no effect: the route matches neither a prefix nor a path",
                 );
             }
             Some((prefix?, instead.to_owned()))
@@ -257,14 +257,17 @@ impl Context<'_> {
             }
             policy.section("source_ip").map(|_| HashKey::SourceIp)
         });
-        let [request, response] = read_headers(section);
+        let [request, response] = HeaderRules::read(section);
         Some(Forward {
             targets,
-            timeout: section.duration("timeout").unwrap_or(TIMEOUT_DEFAULT),
+            own_timeout: section.duration("timeout"),
+            version: section
+                .text("upstream_protocol")
+                .and_then(HttpVersion::parse),
             retry,
             rewrite,
             request_headers: request.and(&outer[0]),
-            response_headers: response.and(&outer[1]).into(),
+            response_headers: response.and(&outer[1]),
             hash,
             mirror: None,
         })
@@ -277,44 +280,4 @@ fn read_codes(section: &Section<'_>) -> Vec<u16> {
         .into_iter()
         .filter_map(|code| u16::try_from(code).ok())
         .collect()
-}
-
-fn read_regex(section: &Section<'_>, key: &str, text: &str) -> Option<Regex> {
-    match Regex::new(text) {
-        Ok(regex) => Some(regex),
-        Err(error) => {
-            section.error(key, format!("invalid regular expression {text:?}: {error}"));
-            None
-        }
-    }
-}
-
-fn read_matcher(section: &Section<'_>) -> Option<Matcher> {
-    let path = if let Some(path) = section.text("path") {
-        Some(PathMatch::Exact(path.to_owned()))
-    } else if let Some(regex) = section.text("regex") {
-        Some(PathMatch::Regex(read_regex(section, "regex", regex)?))
-    } else {
-        let prefix = section.text("prefix");
-        prefix.map(|prefix| PathMatch::Prefix(prefix.to_owned()))
-    };
-    let headers = section.sections("headers");
-    let headers = headers.iter().map(|header| {
-        let name = header.required("name")?.to_owned();
-        let value = header.text("value").unwrap_or_default();
-        let regex = header.flag("regex");
-        // A service name is compared exactly, regardless of `regex`
-        // (`mosn/mosn:pkg/router/rpc_rule.go`).
-        let is_service = name.eq_ignore_ascii_case("service");
-        let value = match value {
-            ".*" if is_service => Pattern::Any,
-            _ if regex && !is_service => Pattern::Regex(read_regex(header, "value", value)?),
-            _ => Pattern::Text(value.to_owned()),
-        };
-        Some(HeaderMatch { name, value })
-    });
-    Some(Matcher {
-        path,
-        headers: headers.collect::<Option<_>>()?,
-    })
 }

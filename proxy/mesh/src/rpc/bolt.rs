@@ -8,7 +8,6 @@ use diwan_net::Recognition;
 
 use super::{Codec, Decoded, FrameKind, Head, ReplyTo};
 use crate::failure::{Cause, Failure};
-use crate::route::HeaderOptions;
 
 /// Codec for Bolt. A server responds to all frames of a connection in the version of the first one,
 /// so versions do not share connections.
@@ -146,22 +145,17 @@ impl Codec for Bolt {
             .collect()
     }
 
-    fn with_headers(&self, frame: &[u8], options: &HeaderOptions) -> Option<Vec<u8>> {
+    fn replace_headers(&self, frame: &[u8], headers: &[(String, String)]) -> Option<Vec<u8>> {
         let Ok(diwan_bolt::Decoded::Frame { frame, .. }) = diwan_bolt::decode(frame, usize::MAX)
         else {
             return None;
         };
-        let map = HeaderMap::new(frame.header);
-        let kept = map.iter().map_while(Result::ok).filter(|(key, _)| {
-            let is_replaced = |(name, _, append): &(String, String, bool)| !append && name == key;
-            !options.remove.iter().any(|name| name == key) && !options.add.iter().any(is_replaced)
-        });
         let mut out = Vec::new();
         let mut new = FrameWriter::begin(&mut out, frame.head, frame.class);
         new.header(|out| {
-            kept.for_each(|(key, value)| write_entry(out, key, value));
-            let added = options.add.iter();
-            added.for_each(|(key, value, _)| write_entry(out, key, value));
+            headers
+                .iter()
+                .for_each(|(key, value)| write_entry(out, key, value))
         });
         new.content().extend_from_slice(frame.content);
         new.finish().ok()?;
@@ -186,14 +180,17 @@ impl Codec for Bolt {
             Cause::Lost => Status::ConnectionClosed,
             Cause::Timeout => Status::Timeout,
             Cause::Overflow => Status::ServerThreadPoolBusy,
-            Cause::Denied => Status::ServerException,
+            Cause::Denied | Cause::Status(401) => Status::ServerException,
             Cause::Codec => Status::CodecException,
-            Cause::Internal | Cause::Status(_) => Status::Unknown,
+            Cause::Status(200) => Status::Success,
+            Cause::Internal | Cause::Cancelled | Cause::Status(_) => Status::Unknown,
         };
         let mut frame = FrameWriter::begin(out, head_for(to).response(status), b"");
         // Truncate the message, because a header block is limited to 32 KiB.
         let text = &failure.text[..failure.text.floor_char_boundary(1024)];
-        frame.header(|out| write_entry(out, ERROR_HEADER, text));
+        if status != Status::Success {
+            frame.header(|out| write_entry(out, ERROR_HEADER, text));
+        }
         // This cannot fail, because no part exceeds its size limit.
         let _ = frame.finish();
     }
@@ -238,6 +235,7 @@ impl Codec for Bolt {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::route::HeaderOptions;
 
     #[test]
     fn headers_are_added_replaced_and_removed() {

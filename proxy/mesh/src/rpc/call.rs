@@ -6,22 +6,24 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use diwan_net::{CloseReason, Connection, LateAnswers};
-use diwan_random::random;
 use diwan_timer::Key;
 use diwan_trace::SpanContext;
 use smallvec::SmallVec;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::due::DueAnswer;
+use super::filters;
 use super::{Codec, Head, ReplyTo};
 use crate::access_log::Entry;
 use crate::calls;
-use crate::cluster::{Choice, Cluster, Permit, Resource, tick};
+use crate::cluster::{Choice, Cluster, Host, OutlierRule, Permit, Resource, tick};
 use crate::failure::{Cause, Failure};
 use crate::metrics::{Downstream as Counter, ShardedMetrics, Upstream as UpstreamCounter};
 use crate::route::{HeaderOptions, RetryPolicy};
 use crate::span;
+use crate::wasm::Stream;
 use crate::worker::Worker;
 
 /// Maximum size of a caller's unread responses, in bytes. Beyond it, the connection is closed to
@@ -141,6 +143,9 @@ impl Caller {
     }
 }
 
+/// The response frame of a call, or the reason why there is none.
+pub(crate) type Outcome = Result<Vec<u8>, Failure>;
+
 /// An in-flight RPC request. Its caller receives exactly one response, regardless of the outcome.
 pub(crate) struct Call {
     /// The caller, or `None` for a one-way or mirrored request.
@@ -166,7 +171,18 @@ pub(crate) struct Call {
     pub(crate) log: Option<Box<Entry>>,
     /// Trace span of the request.
     pub(crate) span: Option<Arc<SpanContext>>,
+    /// The state that only calls with filters or without an RPC caller need.
+    extras: Option<Box<Extras>>,
     answered: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Extras {
+    pub(crate) outliers: Option<Arc<OutlierRule>>,
+    /// The WebAssembly filters that still have to see the response.
+    pub(super) streams: Vec<Rc<Stream>>,
+    /// Receives the outcome of a transcoded request.
+    pub(crate) outcome: Option<oneshot::Sender<Outcome>>,
 }
 
 /// State for retrying a request that may have been executed. Kept only for routes with a retry
@@ -200,6 +216,7 @@ impl Call {
             place: None,
             log: None,
             span: None,
+            extras: None,
             answered: false,
         }
     }
@@ -222,7 +239,23 @@ impl Call {
             place: None,
             log: None,
             span: None,
+            extras: None,
             answered: false,
+        }
+    }
+
+    pub(crate) fn extras(&mut self) -> &mut Extras {
+        self.extras.get_or_insert_default()
+    }
+
+    /// Records the result of an attempt for outlier ejection.
+    pub(super) fn attempt_ended(&self, worker: &Worker, cluster: &Cluster, host: &Host, code: u16) {
+        if let Some(rule) = self
+            .extras
+            .as_ref()
+            .and_then(|extras| extras.outliers.as_ref())
+        {
+            rule.record(worker.index, cluster, host, code);
         }
     }
 
@@ -284,6 +317,16 @@ impl Call {
         self.began
     }
 
+    /// Counts the call towards the cluster's limit of concurrent requests.
+    pub(super) fn admit(&mut self, worker: &Worker, cluster: &Arc<Cluster>) -> Result<(), Failure> {
+        self.place = Some(
+            cluster
+                .admit(worker.index)
+                .map_err(|failure| failure.within(&self.service))?,
+        );
+        Ok(())
+    }
+
     /// Sends the first attempt of the request.
     pub(crate) fn send(
         mut self,
@@ -293,16 +336,8 @@ impl Call {
         frame: &[u8],
         retry: Option<&RetryPolicy>,
     ) {
-        self.place = cluster.take(Resource::Requests);
-        if self.place.is_none() {
-            cluster
-                .sheet
-                .add(worker.index, UpstreamCounter::RequestPendingOverflow, 1);
-            let text = format!(
-                "{}: cluster {} has reached its limit of concurrent requests",
-                self.service, cluster.name
-            );
-            return self.fail(Failure::new(Cause::Overflow, text));
+        if let Err(failure) = self.admit(worker, cluster) {
+            return self.fail(failure);
         }
         if let Some(policy) = retry.filter(|_| frame.len() <= RETRY_BYTES_MAX) {
             self.again = Some(Box::new(RetryState {
@@ -327,7 +362,7 @@ impl Call {
     ) {
         let choice = Choice {
             tick: tick(self.began.into_std()),
-            random: random(),
+            random: diwan_random::random(),
             hash: self.hash,
             tried: &self.tried,
         };
@@ -404,6 +439,20 @@ impl Call {
 
     /// Forwards the host's response to the caller.
     pub(crate) fn answer(mut self, frame: &[u8], code: u16, now: Instant) {
+        if let Some(extras) = self.extras.take() {
+            if let Some(outcome) = extras.outcome {
+                // The receiver is gone if the HTTP caller has disconnected.
+                let _ = outcome.send(Ok(frame.to_vec()));
+            } else if !extras.streams.is_empty() {
+                tokio::task::spawn_local(filters::respond(
+                    self,
+                    extras.streams,
+                    frame.to_vec(),
+                    code,
+                ));
+                return;
+            }
+        }
         if let Some(log) = &mut self.log {
             log.bytes_sent = frame.len() as u64;
         }
@@ -426,19 +475,28 @@ impl Call {
 
     fn fail_in_place(&mut self, failure: &Failure) {
         let code = failure.cause.code();
+        if let Some(outcome) = self
+            .extras
+            .as_mut()
+            .and_then(|extras| extras.outcome.take())
+        {
+            let _ = outcome.send(Err(failure.clone()));
+        }
         if let Some(caller) = &self.caller {
             let (peer, text) = (caller.peer(), &failure.text);
             tracing::debug!(%peer, code, %text, "call failed");
-            caller
-                .sheet
-                .add(caller.worker.index, Counter::RequestFailed, 1);
+            caller.sheet.add(
+                caller.worker.index,
+                Counter::RequestFailed,
+                (code != 200).into(),
+            );
             caller.write(|out| caller.codec.write_failure(out, self.reply_to, failure));
         }
         self.finish(code, Some(failure), Instant::now());
     }
 
     fn finish(&mut self, code: u16, failure: Option<&Failure>, now: Instant) {
-        let failed = failure.is_some();
+        let failed = failure.is_some() && code != 200;
         self.answered = true;
         if let Some(log) = self.log.take() {
             log.write(code, failed, now.saturating_duration_since(self.began));

@@ -32,10 +32,19 @@ pub(crate) trait Codec: Debug + Send + Sync {
     /// Returns all headers of a request frame, for plugins and tracing.
     fn headers(&self, frame: &[u8]) -> Vec<(String, String)>;
 
-    /// Returns a copy of a frame with modified headers, or `None` if the protocol does not support
-    /// that or they do not fit.
-    fn with_headers(&self, _frame: &[u8], _options: &HeaderOptions) -> Option<Vec<u8>> {
-        None
+    /// Returns the headers of a request or response that a filter can change.
+    fn editable_headers(&self, frame: &[u8]) -> Vec<(String, String)> {
+        self.headers(frame)
+    }
+
+    /// Returns a copy of a frame with other editable headers, or `None` if they cannot be replaced.
+    fn replace_headers(&self, frame: &[u8], headers: &[(String, String)]) -> Option<Vec<u8>>;
+
+    /// Returns a copy of a frame with a route's header changes, or `None` if the frame stays as it is.
+    fn with_headers(&self, frame: &[u8], options: &HeaderOptions) -> Option<Vec<u8>> {
+        let mut headers = self.editable_headers(frame);
+        options.apply_to_pairs(&mut headers);
+        self.replace_headers(frame, &headers)
     }
 
     /// Replaces the request ID in a complete frame.

@@ -4,20 +4,20 @@ use std::task::Context;
 use std::time::Duration;
 
 use diwan_net::{CloseReason, Connection, LateAnswers, Received, Session, Stats};
-use diwan_random::random;
 use tokio::time::Instant;
 
 use super::codec::each_frame;
+use super::filters::Filtered;
 use super::request::FrameRequest;
 use super::{Call, Caller, Codec, FrameKind, Head, ReplyTo};
 use crate::config::{Listener, Snapshot};
 use crate::failure::{Cause, Failure};
-use crate::filter::{Progress, Verdict};
+use crate::filter::Mirroring;
 use crate::metrics::Downstream as Counter;
 use crate::request::Request;
-use crate::route::{Action, Forward, Route, Router};
+use crate::route::{Action, Route, Scope};
 use crate::span;
-use crate::worker::{Worker, random_percent};
+use crate::worker::Worker;
 
 /// The connection of a caller.
 pub(crate) struct Downstream {
@@ -115,8 +115,7 @@ impl Downstream {
 
     fn request(&self, snapshot: &Snapshot, head: &Head, frame: &[u8]) {
         let caller = &self.caller;
-        let request =
-            FrameRequest::new(caller.codec, frame, caller.peer(), caller.connection.now());
+        let request = FrameRequest::new(caller, &self.listener, frame, caller.connection.now());
         let service = request.header("service");
         let service = caller.service(
             service
@@ -142,106 +141,29 @@ impl Downstream {
             return call.fail(Failure::new(Cause::Overflow, text));
         }
         let router = self.listener.router(snapshot);
-        let chain = &self.listener.filters;
-        if chain.is_empty() {
+        if self.listener.filters.is_empty() {
             let route = router.and_then(|router| router.find(&request));
             return follow(
                 caller,
                 call,
                 head,
                 &request,
-                frame,
                 route.map(|route| &**route),
-                0,
+                None,
             );
         }
-        let mut progress = Progress::default();
-        match progress.advance(chain, router.map(|router| &**router), &request) {
-            Verdict::Continue => {
-                let route = progress.route.as_deref();
-                follow(
-                    caller,
-                    call,
-                    head,
-                    &request,
-                    frame,
-                    route,
-                    self.listener.copies(),
-                );
-            }
-            Verdict::Refuse(failure) => call.fail(failure),
-            Verdict::Wait(verdict) => {
-                let waiting = Waiting {
-                    caller: caller.clone(),
-                    call,
-                    head: *head,
-                    frame: frame.to_vec(),
-                    progress,
-                    router: router.cloned(),
-                    listener: self.listener.clone(),
-                };
-                tokio::task::spawn_local(waiting.run(verdict));
-            }
-        }
-    }
-}
-
-/// A request that is waiting for an asynchronous filter.
-struct Waiting {
-    caller: Rc<Caller>,
-    call: Call,
-    head: Head,
-    frame: Vec<u8>,
-    progress: Progress,
-    router: Option<Arc<Router>>,
-    listener: Arc<Listener>,
-}
-
-impl Waiting {
-    async fn run(mut self, verdict: impl Future<Output = Verdict>) {
-        let mut verdict = verdict.await;
-        loop {
-            let request = FrameRequest::new(
-                self.caller.codec,
-                &self.frame,
-                self.caller.peer(),
-                Instant::now(),
-            );
-            match verdict {
-                Verdict::Refuse(failure) => return self.call.fail(failure),
-                Verdict::Wait(next) => verdict = next.await,
-                Verdict::Continue => {
-                    let (chain, router) = (&self.listener.filters, self.router.as_deref());
-                    verdict = self.progress.advance(chain, router, &request);
-                    if matches!(verdict, Verdict::Continue) {
-                        let (route, copies) =
-                            (self.progress.route.as_deref(), self.listener.copies());
-                        let (caller, head) = (&self.caller, &self.head);
-                        return follow(
-                            caller,
-                            self.call,
-                            head,
-                            &request,
-                            &self.frame,
-                            route,
-                            copies,
-                        );
-                    }
-                }
-            }
-        }
+        Filtered::new(caller, call, head, &self.listener, router).run(frame);
     }
 }
 
 /// Applies a route's action to a request.
-fn follow(
+pub(super) fn follow(
     caller: &Rc<Caller>,
-    call: Call,
+    mut call: Call,
     head: &Head,
     request: &FrameRequest<'_>,
-    frame: &[u8],
     route: Option<&Route>,
-    copies: u32,
+    mirroring: Option<Mirroring>,
 ) {
     let refuse = |call: Call, cause, text: String| call.fail(Failure::new(cause, text));
     let forward = match route.map(|route| &route.action) {
@@ -262,38 +184,48 @@ fn follow(
             return refuse(call, Cause::NoRoute, text);
         }
     };
-    if copies > 0 {
-        mirror(caller, &call, frame, forward, copies);
+    let (worker, codec, frame) = (&caller.worker, caller.codec, request.frame);
+    if let Some(mirroring) = mirroring
+        && let Some((cluster, group)) = forward.mirror_target()
+    {
+        for host in mirroring.hosts(cluster, group) {
+            let mut copy = Call::unanswered(call.service.clone(), call.began());
+            (copy.group, copy.timeout) = (group, forward.timeout());
+            if copy.admit(worker, cluster).is_ok() {
+                worker.upstream(cluster, &host, codec).send(copy, frame);
+            } else {
+                copy.sent();
+            }
+        }
+        if mirroring.broadcast {
+            return refuse(
+                call,
+                Cause::Status(200),
+                "the request was broadcast".to_owned(),
+            );
+        }
     }
-    let target = forward.targets.pick(|| random() as u32);
-    let Some(cluster) = &target.cluster else {
-        let text = format!("{}: unknown cluster {}", call.service, target.name);
-        return refuse(call, Cause::NoRoute, text);
+    let (cluster, group) = match forward.cluster(request, &call.service) {
+        Ok(found) => found,
+        Err(failure) => return call.fail(failure),
     };
-    let mut call = call;
-    call.group = target.group;
+    let scope = Scope {
+        cluster: Some(&cluster.name),
+        ..Scope::of(request)
+    };
+    call.group = group;
     call.hash = forward.hash.as_ref().and_then(|key| key.hash(request));
-    let answer_headers = &forward.response_headers;
-    call.answer_headers = (!answer_headers.is_empty()).then(|| answer_headers.clone());
+    call.answer_headers = forward.response_headers.resolve(scope);
     if head.kind == FrameKind::Request {
         call.timeout = head
             .timeout
-            .map_or(forward.timeout, |timeout| timeout + AFTER_CALLER)
+            .map_or(forward.timeout(), |timeout| timeout + AFTER_CALLER)
             .max(Duration::from_millis(1));
     }
-    let Some(cluster) = cluster.for_service(&call.service) else {
-        let text = format!(
-            "{}: the limit of registry services per cluster has been reached",
-            call.service
-        );
-        return refuse(call, Cause::NoRoute, text);
-    };
-    let (worker, codec) = (&caller.worker, caller.codec);
-    let changed = if forward.request_headers.is_empty() {
-        None
-    } else {
-        codec.with_headers(frame, &forward.request_headers)
-    };
+    let changed = forward
+        .request_headers
+        .resolve(scope)
+        .and_then(|options| codec.with_headers(frame, &options));
     let frame = changed.as_deref().unwrap_or(frame);
     if cluster.is_known() {
         return call.send(worker, codec, &cluster, frame, forward.retry.as_ref());
@@ -310,26 +242,6 @@ fn follow(
         cluster.known(wait_max).await;
         call.send(&worker, codec, &cluster, &frame, retry.as_ref());
     });
-}
-
-fn mirror(caller: &Rc<Caller>, call: &Call, frame: &[u8], forward: &Forward, copies: u32) {
-    let Some(mirror) = &forward.mirror else {
-        return;
-    };
-    let Some(cluster) = mirror
-        .target
-        .cluster
-        .as_ref()
-        .filter(|_| random_percent() < mirror.percent)
-    else {
-        return;
-    };
-    for _ in 0..copies {
-        let mut copy = Call::unanswered(call.service.clone(), call.began());
-        copy.group = mirror.target.group;
-        copy.timeout = forward.timeout;
-        copy.send(&caller.worker, caller.codec, cluster, frame, None);
-    }
 }
 
 impl Session for Downstream {

@@ -2,13 +2,17 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use diwan_dubbo::{
-    FRAME_BYTES_MAX_DEFAULT, Frame, Kind, MAGIC, RequestBody, Status, write_error, write_event,
-    write_heartbeat, write_readonly,
+    AttachmentMap, FRAME_BYTES_MAX_DEFAULT, Frame, Kind, MAGIC, RequestBody, Status, write_error,
+    write_event, write_heartbeat, write_readonly,
 };
 use diwan_net::Recognition;
 
 use super::{Codec, Decoded, FrameKind, Head, ReplyTo};
 use crate::failure::{Cause, Failure};
+use crate::route::HeaderOptions;
+
+/// MOSN's names for the leading fields of a request body.
+const FIELDS: [&str; 4] = ["service", "version", "method", "dubbo"];
 
 #[derive(Debug)]
 pub(super) struct Dubbo;
@@ -52,6 +56,17 @@ fn body_of(frame: &[u8]) -> Option<RequestBody<'_>> {
         }
         _ => None,
     }
+}
+
+fn attachments_of(frame: &[u8]) -> Option<AttachmentMap<'_>> {
+    match diwan_dubbo::decode(frame, usize::MAX) {
+        Ok(diwan_dubbo::Decoded::Frame { frame, .. }) => AttachmentMap::of(frame),
+        _ => None,
+    }
+}
+
+fn is_request(frame: &[u8]) -> bool {
+    matches!(Dubbo.decode(frame), Ok(Decoded::Frame { head, .. }) if head.kind != FrameKind::Response)
 }
 
 impl Codec for Dubbo {
@@ -113,6 +128,38 @@ impl Codec for Dubbo {
         pairs.collect()
     }
 
+    /// Returns the leading fields of a request, and the attachments with other names.
+    fn editable_headers(&self, frame: &[u8]) -> Vec<(String, String)> {
+        let mut headers = if is_request(frame) {
+            self.headers(frame)
+        } else {
+            Vec::new()
+        };
+        if let Some(attachments) = attachments_of(frame) {
+            headers.retain(|(name, _)| FIELDS.contains(&name.as_str()));
+            let others = attachments
+                .iter()
+                .filter(|(name, _)| !FIELDS.contains(name));
+            headers.extend(others.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        }
+        headers
+    }
+
+    /// Replaces the attachments. The leading fields, and attachments with their names, are read-only.
+    fn replace_headers(&self, frame: &[u8], headers: &[(String, String)]) -> Option<Vec<u8>> {
+        let attachments = attachments_of(frame)?;
+        let kept = attachments.iter().filter(|(name, _)| FIELDS.contains(name));
+        let new = headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
+        Some(attachments.replaced(kept.chain(new.filter(|(name, _)| !FIELDS.contains(name)))))
+    }
+
+    /// Routes do not change Dubbo frames, as in MOSN.
+    fn with_headers(&self, _: &[u8], _: &HeaderOptions) -> Option<Vec<u8>> {
+        None
+    }
+
     fn set_id(&self, frame: &mut [u8], id: u64) {
         diwan_dubbo::set_id(frame, id);
     }
@@ -122,8 +169,10 @@ impl Codec for Dubbo {
             Cause::NoRoute | Cause::NoHost | Cause::Lost => Status::ServiceNotFound,
             Cause::Timeout => Status::ClientTimeout,
             Cause::Overflow | Cause::Status(509) => Status::BadRequest,
-            Cause::Denied => Status::ServerError,
-            Cause::Codec | Cause::Internal | Cause::Status(_) => Status::ServiceError,
+            Cause::Denied | Cause::Status(401) => Status::ServerError,
+            Cause::Codec | Cause::Internal | Cause::Cancelled | Cause::Status(_) => {
+                Status::ServiceError
+            }
         };
         let text = format!("{}|{}", failure.cause.code(), failure.text);
         write_error(out, to.serialization, to.id, status, &text);

@@ -11,6 +11,7 @@ mod codec;
 mod downstream;
 mod dubbo;
 mod due;
+mod filters;
 mod in_flight;
 mod request;
 mod upstream;

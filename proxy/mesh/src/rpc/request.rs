@@ -4,13 +4,15 @@ use std::net::SocketAddr;
 
 use tokio::time::Instant;
 
-use super::Codec;
+use super::{Caller, Codec};
+use crate::config::Listener;
 use crate::request::Request;
 
 /// View of an RPC request frame for routes and filters.
 pub(crate) struct FrameRequest<'a> {
     codec: &'static dyn Codec,
-    frame: &'a [u8],
+    pub(super) frame: &'a [u8],
+    listener: &'a Listener,
     peer: SocketAddr,
     moment: Instant,
     /// Cached service name, which almost every route reads.
@@ -19,15 +21,16 @@ pub(crate) struct FrameRequest<'a> {
 
 impl<'a> FrameRequest<'a> {
     pub(crate) fn new(
-        codec: &'static dyn Codec,
+        caller: &Caller,
+        listener: &'a Listener,
         frame: &'a [u8],
-        peer: SocketAddr,
         moment: Instant,
     ) -> Self {
         Self {
-            codec,
+            codec: caller.codec,
             frame,
-            peer,
+            listener,
+            peer: caller.peer(),
             moment,
             service: OnceCell::new(),
         }
@@ -43,6 +46,14 @@ impl Request for FrameRequest<'_> {
             .service
             .get_or_init(|| self.codec.header(self.frame, name));
         service.as_deref().map(Cow::Borrowed)
+    }
+
+    fn protocol(&self) -> &str {
+        self.codec.name()
+    }
+
+    fn listener(&self) -> &Listener {
+        self.listener
     }
 
     fn peer(&self) -> SocketAddr {

@@ -149,6 +149,7 @@ impl Upstream {
             let call = self.in_flight.borrow_mut().remove(id);
             if let Some(mut call) = call {
                 self.call_ended(&mut call, Instant::now());
+                call.attempt_ended(&self.worker, &cluster, &self.host, Cause::NoHost.code());
                 call.send_to_next(&self.worker, self.codec, &cluster, &frame, &problem);
             }
         }
@@ -255,6 +256,7 @@ impl Upstream {
             return Stats::add(&connection.stats().responses_unknown, 1);
         };
         self.call_ended(&mut call, now);
+        call.attempt_ended(&self.worker, &self.cluster.borrow(), &self.host, head.code);
         self.count(match head.code {
             200..=499 => Counter::ResponseSuccess,
             _ => Counter::ResponseFailed,
@@ -274,6 +276,7 @@ impl Upstream {
     fn give_up(&self, mut call: Call, cause: Cause, problem: &str) {
         self.call_ended(&mut call, Instant::now());
         let cluster = self.cluster.borrow().clone();
+        call.attempt_ended(&self.worker, &cluster, &self.host, cause.code());
         let problem = format!("host {}: {problem}", self.host.address);
         let call = call.send_again(&self.worker, self.codec, &cluster, cause.code(), &problem);
         if let Some(call) = call {

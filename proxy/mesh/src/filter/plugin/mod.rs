@@ -3,6 +3,7 @@
 //! The child process prints its address on its first line and is called over gRPC. It can be
 //! written in any language, and its crash does not affect the proxy.
 
+mod child;
 mod message;
 mod process;
 mod question;
@@ -41,17 +42,21 @@ impl fmt::Debug for Plugin {
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 
 impl Plugin {
-    pub(super) fn read_demo(section: &Section<'_>) -> Self {
+    pub(super) fn read_demo(section: &Section<'_>, log_base: &str) -> Self {
         let config = section.text("config_path").unwrap_or_default().to_owned();
         Self {
-            process: Process::new("checker".to_owned(), vec!["-c".to_owned(), config]),
+            process: Process::new(
+                "checker".to_owned(),
+                vec!["-c".to_owned(), config],
+                log_base,
+            ),
             timeout: TIMEOUT_DEFAULT,
             phase: Phase::BeforeRoute,
             allow_on_failure: false,
         }
     }
 
-    pub(super) fn read(section: &Section<'_>) -> Option<Self> {
+    pub(super) fn read(section: &Section<'_>, log_base: &str) -> Option<Self> {
         let command = section.required("command")?.to_owned();
         let args = section
             .texts("args")
@@ -78,7 +83,7 @@ impl Plugin {
             }
         };
         Some(Self {
-            process: Process::new(command, args),
+            process: Process::new(command, args, log_base),
             timeout: section.duration("timeout").unwrap_or(TIMEOUT_DEFAULT),
             phase,
             allow_on_failure,

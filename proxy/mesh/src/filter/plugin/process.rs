@@ -1,11 +1,13 @@
 use std::io::{BufRead as _, BufReader, Read};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
 use tokio::sync::watch;
+
+use super::child::Child;
 
 /// Timeout for the plugin to print its handshake line (`hashicorp/go-plugin:client.go`,
 /// StartTimeout).
@@ -18,6 +20,7 @@ const LINE_BYTES_MAX: u64 = 4096;
 pub(crate) struct Process {
     pub(crate) name: String,
     args: Vec<String>,
+    log_base: String,
     state: Mutex<State>,
     /// Status of the process, including its listen address.
     address: watch::Sender<Status>,
@@ -50,10 +53,11 @@ struct State {
 }
 
 impl Process {
-    pub(super) fn new(name: String, args: Vec<String>) -> Arc<Self> {
+    pub(super) fn new(name: String, args: Vec<String>, log_base: &str) -> Arc<Self> {
         Arc::new(Self {
             name,
             args,
+            log_base: log_base.to_owned(),
             state: Mutex::new(State {
                 child: None,
                 life: 0,
@@ -111,7 +115,7 @@ impl Process {
                 self.address.send_replace(Status::Failed(problem));
             }
             Ok(mut child) => {
-                let output = child.stdout.take();
+                let output = child.take_stdout();
                 state.child = Some(child);
                 let (process, life) = (Arc::downgrade(self), state.life);
                 thread::spawn(move || {
@@ -153,18 +157,18 @@ impl Process {
             .filter(|path| path.is_file())
             .unwrap_or_else(|| PathBuf::from(&self.name));
         let cores = thread::available_parallelism().map_or(1, usize::from);
-        let child = Command::new(&program)
+        let mut command = Command::new(&program);
+        command
             .args(&self.args)
             .env("MOSN_PLUGIN", "ON")
             .env("MOSN_PROCS", cores.to_string())
-            .env("MOSN_LOGBASE", ".")
+            .env("MOSN_LOGBASE", &self.log_base)
             .env("PLUGIN_MIN_PORT", "10000")
             .env("PLUGIN_MAX_PORT", "25000")
             .env("PLUGIN_PROTOCOL_VERSIONS", "1")
             .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .spawn();
-        child.map_err(|error| format!("{}: {error}", program.display()))
+            .stdout(Stdio::piped());
+        Child::spawn(command).map_err(|error| format!("{}: {error}", program.display()))
     }
 
     /// Parses the handshake line `CORE-VERSION|PLUGIN-VERSION|tcp or unix|ADDRESS|grpc`, which may
@@ -202,7 +206,7 @@ impl Process {
         if state.life != life {
             return;
         }
-        let code = state.child.take().and_then(|mut child| child.wait().ok());
+        let code = state.child.take().and_then(|mut child| child.finish());
         let code = code.map_or_else(|| "?".to_owned(), |code| code.to_string());
         tracing::warn!(plugin = %self.name, %code, "plugin exited; it will be restarted on the next request");
         if !matches!(*self.address.borrow(), Status::Failed(_)) {
@@ -235,18 +239,7 @@ impl Process {
 
     pub(crate) fn kill(&self) {
         if let Some(child) = &mut self.lock().child {
-            // An error means that the child has already exited.
-            let _ = child.kill();
-        }
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
-        if let Some(mut child) = state.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
+            child.kill();
         }
     }
 }

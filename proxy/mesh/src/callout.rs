@@ -1,0 +1,118 @@
+//! HTTP requests that filters make on their own behalf.
+
+use std::borrow::Cow;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use diwan_http::client::{Client, Limits, Origin, UrlError};
+use hyper::Method;
+use tokio::time::timeout;
+
+use crate::cluster::Cluster;
+use crate::config::HttpVersion;
+use crate::failure::{Cause, Failure};
+use crate::headers::Headers;
+use crate::http::{Attempts, Body, RequestHead, WholeResponse};
+use crate::worker::Worker;
+
+/// Maximum size of a response body, in bytes.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Callout {
+    pub(crate) destination: Destination,
+    pub(crate) head: RequestHead,
+    pub(crate) body: Bytes,
+    pub(crate) timeout: Duration,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Destination {
+    Cluster(Arc<Cluster>),
+    Origin(Origin),
+}
+
+impl Callout {
+    /// Creates a GET request for a URL.
+    pub(crate) fn get(url: &str, timeout: Duration) -> Result<Self, UrlError> {
+        let (origin, _) = Origin::parse(url)?;
+        let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+        let (host, target) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let mut head = RequestHead::new(
+            Method::GET,
+            if target.is_empty() { "/" } else { target },
+            HttpVersion::One,
+        );
+        head.headers.push("host", host);
+        Ok(Self {
+            destination: Destination::Origin(origin),
+            head,
+            body: Bytes::new(),
+            timeout,
+        })
+    }
+
+    pub(crate) async fn send(self) -> Result<WholeResponse, Failure> {
+        let Self {
+            destination,
+            head,
+            body,
+            timeout: within,
+        } = self;
+        let exchange = async {
+            match &destination {
+                Destination::Cluster(cluster) => {
+                    cluster.known(within).await;
+                    let worker = Worker::current();
+                    let (response, mut attempt) =
+                        Attempts::new(&worker, cluster, 0, HttpVersion::One)
+                            .send(|_| Cow::Borrowed(&head), Body::full(body))
+                            .await?;
+                    let response = response.collect(RESPONSE_BYTES_MAX).await?;
+                    attempt.finish(response.status);
+                    Ok(response)
+                }
+                Destination::Origin(origin) => send_direct(origin, &head, body, within).await,
+            }
+        };
+        timeout(within, exchange).await.unwrap_or_else(|_| {
+            Err(Failure::new(
+                Cause::Timeout,
+                format!("no response within {within:?}"),
+            ))
+        })
+    }
+}
+
+async fn send_direct(
+    origin: &Origin,
+    head: &RequestHead,
+    body: Bytes,
+    within: Duration,
+) -> Result<WholeResponse, Failure> {
+    static CLIENT: LazyLock<Client> = LazyLock::new(Client::default);
+    let request = hyper::Request::builder()
+        .method(head.method.clone())
+        .uri(&head.target);
+    let request = head.headers.iter().fold(request, |request, (name, value)| {
+        request.header(name, value)
+    });
+    let response = CLIENT
+        .send(
+            origin,
+            request,
+            body,
+            Limits::new(within, RESPONSE_BYTES_MAX),
+        )
+        .await;
+    let (parts, body) = response
+        .map_err(|error| Failure::new(Cause::Lost, format!("{}: {error}", origin.address())))?
+        .into_parts();
+    Ok(WholeResponse {
+        status: parts.status.as_u16(),
+        headers: parts.headers.iter().collect(),
+        body,
+        trailers: Headers::default(),
+    })
+}

@@ -1,0 +1,141 @@
+//! Outlier ejection, which MOSN configures with the `fault_tolerance` filter
+//! (`mosn/mosn:pkg/filter/stream/faulttolerance/regulator/measure_model.go`).
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
+
+use super::{Cluster, Host, tick};
+use crate::config::Section;
+use crate::metrics::Upstream as Counter;
+
+/// The rule by which hosts with many errors are temporarily taken out of their cluster.
+#[derive(Debug)]
+pub(crate) struct OutlierRule {
+    /// Status codes that count as errors.
+    codes: Vec<i64>,
+    window_ms: u64,
+    /// Number of requests in a window below which a host is not judged.
+    requests_min: u64,
+    /// Multiple of the cluster's error rate from which a host is ejected.
+    rate_multiple: f64,
+    ejected_max: usize,
+    ejection_ms: u64,
+}
+
+/// A host's requests and errors in the current window.
+#[derive(Debug, Default)]
+pub(super) struct ErrorCounts {
+    requests: AtomicU64,
+    errors: AtomicU64,
+}
+
+impl OutlierRule {
+    /// Parses the filter's configuration. Returns `None` if the filter is not enabled.
+    pub(crate) fn read(section: &Section<'_>) -> Option<Self> {
+        // MOSN reads `maxIpRatio` but never uses it.
+        section.not_needed(&["maxIpRatio", "taskSize"]);
+        let number = |key, default| {
+            section
+                .number(key)
+                .filter(|value| *value > 0)
+                .unwrap_or(default)
+        };
+        let codes = section.numbers("exceptionTypes");
+        let rule = Self {
+            codes: if codes.is_empty() {
+                vec![502, 503, 504]
+            } else {
+                codes
+            },
+            window_ms: number("timeWindow", 10_000),
+            requests_min: number("leastWindowCount", 10),
+            rate_multiple: section
+                .decimal("exceptionRateMultiple")
+                .filter(|value| *value != 0.0)
+                .unwrap_or(5.0),
+            ejected_max: number("maxIpCount", 1) as usize,
+            ejection_ms: number("recoverTime", 15 * 60_000),
+        };
+        if rule.rate_multiple <= 1.0 {
+            section.error("exceptionRateMultiple", "must be greater than 1");
+        }
+        section.flag("enabled").then_some(rule)
+    }
+
+    /// Records the result of a request. The first request after the end of a window evaluates it.
+    pub(crate) fn record(&self, worker: usize, cluster: &Cluster, host: &Host, code: u16) {
+        host.errors.requests.fetch_add(1, Relaxed);
+        host.errors
+            .errors
+            .fetch_add(self.codes.contains(&code.into()).into(), Relaxed);
+        let (now, end) = (
+            tick(Instant::now()),
+            cluster.outlier_window_end.load(Relaxed),
+        );
+        let next_end = now.saturating_add(self.window_ms);
+        if now < end
+            || cluster
+                .outlier_window_end
+                .compare_exchange(end, next_end, Relaxed, Relaxed)
+                .is_err()
+            || end == 0
+        {
+            return;
+        }
+        let members = cluster.members();
+        let (ejected, active): (Vec<_>, Vec<_>) =
+            members.hosts.iter().partition(|host| host.is_ejected(now));
+        let counts = active.iter().map(|host| {
+            (
+                host.errors.requests.swap(0, Relaxed),
+                host.errors.errors.swap(0, Relaxed),
+            )
+        });
+        let outliers = self.outliers(&counts.collect::<Vec<_>>());
+        for index in outliers
+            .into_iter()
+            .take(self.ejected_max.saturating_sub(ejected.len()))
+        {
+            let host = active[index];
+            tracing::warn!(cluster = %cluster.name, host = %host.address, for_ms = self.ejection_ms, "ejected a host because of its error rate");
+            host.eject(now.saturating_add(self.ejection_ms));
+            host.sheet.add(worker, Counter::RequestFailureEject, 1);
+        }
+    }
+
+    /// Returns the indexes of the outliers among pairs of request and error counts, worst first.
+    fn outliers(&self, counts: &[(u64, u64)]) -> Vec<usize> {
+        let judged = (0..counts.len()).filter(|&index| counts[index].0 >= self.requests_min);
+        let rate = |(requests, errors): (u64, u64)| errors as f64 / requests as f64;
+        let total = judged.clone().fold((0, 0), |sum, index| {
+            (sum.0 + counts[index].0, sum.1 + counts[index].1)
+        });
+        let mut outliers: Vec<_> = judged
+            .filter(|&index| rate(counts[index]) / rate(total) >= self.rate_multiple)
+            .collect();
+        outliers.sort_by(|&a, &b| rate(counts[b]).total_cmp(&rate(counts[a])));
+        outliers
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_host_that_is_much_worse_than_its_cluster_is_an_outlier() {
+        let rule = OutlierRule {
+            codes: Vec::new(),
+            window_ms: 1,
+            requests_min: 10,
+            rate_multiple: 1.6,
+            ejected_max: 1,
+            ejection_ms: 1,
+        };
+        assert_eq!(rule.outliers(&[(10, 1), (10, 4)]), [1]);
+        assert_eq!(rule.outliers(&[(10, 8), (80, 0), (10, 9)]), [2, 0]);
+        for counts in [[(10, 0), (10, 0)], [(10, 10), (10, 10)], [(9, 9), (10, 0)]] {
+            assert!(rule.outliers(&counts).is_empty(), "{counts:?}");
+        }
+    }
+}

@@ -1,0 +1,136 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use diwan_jwt::KeySet;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::callout::{Callout, Destination};
+use crate::cluster::Clusters;
+use crate::config::{Section, Value, read_file};
+
+/// Minimum time between two downloads, so that forged tokens cannot flood the issuer.
+const DOWNLOAD_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// The source of a provider's keys.
+#[derive(Debug)]
+pub(super) enum Keys {
+    Local(Arc<KeySet>),
+    Remote(Box<RemoteKeys>),
+}
+
+#[derive(Debug)]
+pub(super) struct RemoteKeys {
+    request: Callout,
+    cache_duration: Duration,
+    /// The keys and the time of their download.
+    cache: ArcSwapOption<(Arc<KeySet>, Instant)>,
+    /// The end of the last download. The lock is held during a download.
+    last_attempt: Mutex<Option<Instant>>,
+}
+
+impl Keys {
+    pub(super) fn read(provider: &Section<'_>, clusters: &Clusters) -> Option<Self> {
+        if let Some(local) = provider.section(provider.key("local_jwks")) {
+            let json = match local.text("filename") {
+                Some(file) => read_file(file)
+                    .map_err(|error| local.error("filename", format!("{file}: {error}")))
+                    .ok()?,
+                None => local.required(local.key("inline_string"))?.into(),
+            };
+            let keys = parse(&json).map_err(|problem| local.error("", problem));
+            return keys.ok().map(|keys| Self::Local(Arc::new(keys)));
+        }
+        let Some(remote) = provider.section(provider.key("remote_jwks")) else {
+            provider.error("", "needs local_jwks or remote_jwks");
+            return None;
+        };
+        let source = remote.section_or_empty(remote.key("http_uri"))?;
+        let uri = source.required("uri")?;
+        let timeout = read_duration(&source, "timeout").unwrap_or(Duration::from_secs(5));
+        let mut request = Callout::get(uri, timeout)
+            .map_err(|error| source.error("uri", error.to_string()))
+            .ok()?;
+        if let Some(name) = source.text("cluster") {
+            match clusters.get(name) {
+                Some(cluster) => request.destination = Destination::Cluster(cluster.clone()),
+                None => source.error(
+                    "cluster",
+                    format!("unknown cluster {name:?}: omit the key to connect to the URI's host"),
+                ),
+            }
+        }
+        Some(Self::Remote(Box::new(RemoteKeys {
+            request,
+            cache_duration: read_duration(&remote, remote.key("cache_duration"))
+                .unwrap_or(Duration::from_secs(600)),
+            cache: ArcSwapOption::empty(),
+            last_attempt: Mutex::default(),
+        })))
+    }
+
+    /// Returns the keys. Remote keys are downloaded when they have expired or `refresh` is set, and
+    /// stay in use if that fails.
+    pub(super) async fn get(&self, refresh: bool) -> Option<Arc<KeySet>> {
+        let remote = match self {
+            Self::Local(keys) => return Some(keys.clone()),
+            Self::Remote(remote) => remote,
+        };
+        let age = remote.cache.load().as_ref().map(|cache| cache.1.elapsed());
+        let lock = match age {
+            Some(age) if !refresh && age < remote.cache_duration => None,
+            // While one request renews expired keys, the others continue to use them.
+            Some(_) if !refresh => remote.last_attempt.try_lock().ok(),
+            _ => Some(remote.last_attempt.lock().await),
+        };
+        if let Some(mut last_attempt) =
+            lock.filter(|last| last.is_none_or(|last| last.elapsed() >= DOWNLOAD_INTERVAL_MIN))
+        {
+            *last_attempt = Some(Instant::now());
+            match remote.download().await {
+                Ok(keys) => remote
+                    .cache
+                    .store(Some(Arc::new((Arc::new(keys), Instant::now())))),
+                Err(problem) => tracing::warn!(%problem, "jwt_authn: failed to download the keys"),
+            }
+            *last_attempt = Some(Instant::now());
+        }
+        remote.cache.load().as_ref().map(|cache| cache.0.clone())
+    }
+}
+
+impl RemoteKeys {
+    async fn download(&self) -> Result<KeySet, String> {
+        let response = self
+            .request
+            .clone()
+            .send()
+            .await
+            .map_err(|failure| failure.text)?;
+        if response.status != 200 {
+            return Err(format!("status {}", response.status));
+        }
+        parse(&response.body).map(KeySet::without_secrets)
+    }
+}
+
+fn parse(json: &[u8]) -> Result<KeySet, String> {
+    let json = json.strip_prefix(b"\xef\xbb\xbf").unwrap_or(json);
+    match serde_json::from_slice::<KeySet>(json) {
+        Ok(keys) if keys.is_empty() => Err("the JWKS has no supported signature key".to_owned()),
+        Ok(keys) => Ok(keys),
+        Err(error) => Err(format!("invalid JWKS: {error}")),
+    }
+}
+
+/// Parses a duration, which Envoy also allows in the form `{"seconds": 5}`.
+fn read_duration(section: &Section<'_>, key: &str) -> Option<Duration> {
+    match section.node(key)?.value {
+        Value::Map(_) => section
+            .section(key)?
+            .number("seconds")
+            .map(Duration::from_secs),
+        _ => section.duration(key),
+    }
+}

@@ -1,0 +1,171 @@
+//! The `jwt_authn` filter, which admits requests with a valid JSON Web Token. MOSN uses Envoy's
+//! configuration for it
+//! (`envoyproxy/envoy:api/envoy/extensions/filters/http/jwt_authn/v3/config.proto`).
+
+mod keys;
+mod provider;
+mod requirement;
+
+use std::sync::Arc;
+
+use self::provider::{Provider, TokenError};
+use self::requirement::Requirement;
+use super::{Filter, Phase, Verdict};
+use crate::cluster::Clusters;
+use crate::config::Section;
+use crate::failure::{Failure, LocalResponse};
+use crate::metrics::Downstream as Counter;
+use crate::request::Request;
+use crate::route::{HeaderOptions, PathMatch, Route, read_regex};
+use crate::worker::Worker;
+
+#[derive(Debug)]
+pub(super) struct JwtAuthn {
+    providers: Arc<[Provider]>,
+    /// The first rule whose path matches applies. A rule without a requirement admits every request.
+    rules: Vec<(PathMatch, Option<Arc<Requirement>>)>,
+    bypass_cors_preflight: bool,
+}
+
+impl JwtAuthn {
+    pub(super) fn read(section: &Section<'_>, clusters: &Clusters) -> Self {
+        let providers = section.section("providers");
+        let providers = providers
+            .map(|all| all.named_sections())
+            .unwrap_or_default();
+        let providers: Arc<[_]> = providers
+            .iter()
+            .filter_map(|(name, provider)| Provider::read(name, provider, clusters))
+            .collect();
+        let rules = section.sections("rules");
+        if rules.is_empty() {
+            section.error(
+                "rules",
+                "is missing: without a rule, every request would be admitted",
+            );
+        }
+        let rules = rules.iter().filter_map(|rule| {
+            let requires = rule.section("requires");
+            let requirement =
+                requires.and_then(|requires| Requirement::read(&requires, &providers));
+            let path = read_path(&rule.section_or_empty("match")?)?;
+            reject_unknown_keys(rule);
+            Some((path, requirement.map(Arc::new)))
+        });
+        Self {
+            rules: rules.collect(),
+            providers,
+            bypass_cors_preflight: section.flag(section.key("bypass_cors_preflight")),
+        }
+    }
+
+    fn requirement(&self, request: &dyn Request) -> Option<&Arc<Requirement>> {
+        let is_preflight = || {
+            request.http().is_some_and(|http| http.method == "OPTIONS")
+                && request.header("origin").is_some()
+                && request.header("access-control-request-method").is_some()
+        };
+        if self.bypass_cors_preflight && is_preflight() {
+            return None;
+        }
+        // An RPC call gets a path, so that it cannot bypass the rules of a listener with several
+        // protocols.
+        let of_call = request.is_call().then(|| format!("/{}", request.target()));
+        let path = request.path().or(of_call.as_deref())?;
+        self.rules
+            .iter()
+            .find(|(wanted, _)| wanted.matches(path))?
+            .1
+            .as_ref()
+    }
+}
+
+/// Turns the keys that were not read into errors. Ignoring a misspelt condition could admit
+/// requests that it should reject.
+fn reject_unknown_keys(section: &Section<'_>) {
+    for key in section.unread_keys() {
+        section.error(key, "is not supported");
+    }
+    section.take_all();
+}
+
+fn read_path(section: &Section<'_>) -> Option<PathMatch> {
+    let path = match section.section(section.key("safe_regex")) {
+        Some(safe) => {
+            safe.not_needed(&[safe.key("google_re2")]);
+            PathMatch::Regex(read_regex(
+                &safe,
+                "regex",
+                &format!("^(?:{})$", safe.required("regex")?),
+            )?)
+        }
+        None => PathMatch::read(section).unwrap_or(PathMatch::Prefix(String::new())),
+    };
+    reject_unknown_keys(section);
+    Some(path)
+}
+
+impl Filter for JwtAuthn {
+    fn phase(&self) -> Phase {
+        Phase::BeforeRoute
+    }
+
+    fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
+        // Hosts trust the headers with claims, so the caller's own copies are always removed.
+        let trusted = self.providers.iter().flat_map(Provider::output_headers);
+        let mut edits = HeaderOptions {
+            add: Vec::new(),
+            remove: trusted.cloned().collect(),
+        };
+        let Some(requirement) = self.requirement(request).cloned() else {
+            return if edits.is_empty() {
+                Verdict::Continue
+            } else {
+                Verdict::Edit(edits)
+            };
+        };
+        let tokens: Vec<_> = self
+            .providers
+            .iter()
+            .map(|provider| provider.tokens(request))
+            .collect();
+        let (providers, target, metrics) = (
+            self.providers.clone(),
+            request.target(),
+            request.listener().sheet.clone(),
+        );
+        Verdict::Wait(Box::pin(async move {
+            let result = requirement.check(&providers, &tokens, &mut edits).await;
+            let counter = if result.is_ok() {
+                Counter::JwtAllowed
+            } else {
+                Counter::JwtDenied
+            };
+            metrics.add(Worker::current().index, counter, 1);
+            match result {
+                Ok(()) => Verdict::Edit(edits),
+                Err(error) => Verdict::Refuse(rejection(&target, &error)),
+            }
+        }))
+    }
+}
+
+fn rejection(target: &str, error: &TokenError) -> Failure {
+    // RFC 6750, 3.1: a request without a token gets no error code.
+    let (status, challenge) = match error {
+        TokenError::Missing => (401, "Bearer"),
+        TokenError::Audience => (403, "Bearer error=\"invalid_token\""),
+        _ => (401, "Bearer error=\"invalid_token\""),
+    };
+    let response = LocalResponse {
+        headers: [
+            ("www-authenticate", challenge),
+            ("content-type", "text/plain"),
+        ]
+        .into_iter()
+        .collect(),
+        body: format!("{error}\n").into(),
+        grpc_status: None,
+    };
+    Failure::local(status, format!("{target}: {error}"), response)
+}

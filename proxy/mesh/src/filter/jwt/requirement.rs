@@ -1,0 +1,116 @@
+use super::provider::{Provider, Token, TokenError};
+use super::reject_unknown_keys;
+use crate::config::Section;
+use crate::route::HeaderOptions;
+
+/// The tokens that a rule demands.
+#[derive(Debug)]
+pub(super) enum Requirement {
+    /// A valid token of the provider with this index. The audiences, if any, replace the provider's.
+    Provider(usize, Option<Vec<String>>),
+    Any(Vec<Self>),
+    All(Vec<Self>),
+    /// Either no token at all, or a valid token of any provider.
+    AllowMissing,
+    /// Nothing, but the claims of a valid token are still passed on.
+    AllowMissingOrFailed,
+}
+
+impl Requirement {
+    /// Parses a requirement. Returns `None` for an empty one, which Envoy treats as always met.
+    pub(super) fn read(section: &Section<'_>, providers: &[Provider]) -> Option<Self> {
+        let provider = |section: &Section<'_>, audiences| {
+            let key = section.key("provider_name");
+            let name = section.text(key)?;
+            let index = providers.iter().position(|provider| provider.name == name);
+            if index.is_none() {
+                section.error(key, format!("unknown provider {name:?}"));
+            }
+            Some(Self::Provider(index?, audiences))
+        };
+        let list = |key| {
+            let list = section.section(section.key(key))?;
+            let all = list.sections("requirements");
+            if all.is_empty() {
+                list.error("requirements", "is missing");
+            }
+            Some(
+                all.iter()
+                    .map(|one| Self::read(one, providers).unwrap_or(Self::AllowMissingOrFailed))
+                    .collect(),
+            )
+        };
+        let with_audiences = || {
+            let inner = section.section(section.key("provider_and_audiences"))?;
+            inner.required(inner.key("provider_name"))?;
+            provider(
+                &inner,
+                Some(
+                    inner
+                        .texts("audiences")
+                        .into_iter()
+                        .map(str::to_owned)
+                        .collect(),
+                ),
+            )
+        };
+        let flag = |key, requirement| section.node(section.key(key)).map(|_| requirement);
+        let requirement = provider(section, None)
+            .or_else(with_audiences)
+            .or_else(|| list("requires_any").map(Self::Any))
+            .or_else(|| list("requires_all").map(Self::All))
+            .or_else(|| flag("allow_missing", Self::AllowMissing))
+            .or_else(|| flag("allow_missing_or_failed", Self::AllowMissingOrFailed));
+        reject_unknown_keys(section);
+        requirement
+    }
+
+    /// Checks the `tokens` that were found for each provider, and records the resulting header
+    /// changes in `edits`.
+    pub(super) async fn check(
+        &self,
+        providers: &[Provider],
+        tokens: &[Vec<Token>],
+        edits: &mut HeaderOptions,
+    ) -> Result<(), TokenError> {
+        match self {
+            Self::Provider(index, audiences) => {
+                providers[*index]
+                    .verify(&tokens[*index], audiences.as_deref(), edits)
+                    .await
+            }
+            Self::All(all) => {
+                for one in all {
+                    Box::pin(one.check(providers, tokens, edits)).await?;
+                }
+                Ok(())
+            }
+            Self::Any(any) => {
+                let mut error = TokenError::Missing;
+                for one in any {
+                    match Box::pin(one.check(providers, tokens, edits)).await {
+                        Ok(()) => return Ok(()),
+                        Err(next) => error = error.most_specific(next),
+                    }
+                }
+                Err(error)
+            }
+            Self::AllowMissing | Self::AllowMissingOrFailed => {
+                let any = Self::Any(
+                    (0..providers.len())
+                        .map(|index| Self::Provider(index, None))
+                        .collect(),
+                );
+                match Box::pin(any.check(providers, tokens, edits)).await {
+                    Err(error)
+                        if matches!(self, Self::AllowMissing)
+                            && !matches!(error, TokenError::Missing) =>
+                    {
+                        Err(error)
+                    }
+                    _ => Ok(()),
+                }
+            }
+        }
+    }
+}

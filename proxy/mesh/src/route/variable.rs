@@ -1,0 +1,121 @@
+//! MOSN's variables, which routes match on and added headers refer to
+//! (`mosn/mosn:pkg/types/variable.go`).
+
+use std::borrow::Cow;
+use std::time::SystemTime;
+
+use crate::access_log;
+use crate::headers::Headers;
+use crate::request::{Request, cookie};
+
+#[derive(Clone, Debug)]
+pub(crate) enum Variable {
+    Method,
+    Path,
+    RawPath,
+    Query,
+    Target,
+    Host,
+    Scheme,
+    Header(String),
+    Parameter(String),
+    Cookie(String),
+    RpcMethod,
+    Protocol,
+    PeerAddress,
+    ListenerAddress,
+    ListenerName,
+    StartTime,
+    BodyBytes,
+    Cluster,
+    UpstreamHost,
+    ResponseCode,
+    ResponseHeader(String),
+    /// A name that the proxy does not support. It never has a value.
+    Unknown,
+}
+
+/// The data from which variables are evaluated. The later parts are absent during routing.
+#[derive(Clone, Copy)]
+pub(crate) struct Scope<'a> {
+    pub(crate) request: &'a dyn Request,
+    pub(crate) cluster: Option<&'a str>,
+    pub(crate) host: Option<&'a str>,
+    pub(crate) response: Option<(u16, &'a Headers)>,
+}
+
+impl<'a> Scope<'a> {
+    pub(crate) fn of(request: &'a dyn Request) -> Self {
+        Self {
+            request,
+            cluster: None,
+            host: None,
+            response: None,
+        }
+    }
+}
+
+impl Variable {
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        let http = name.strip_prefix("Http1_").or(name.strip_prefix("Http2_"));
+        let name = http.unwrap_or(name);
+        let suffix = |prefix| name.strip_prefix(prefix).map(str::to_owned);
+        Some(match name {
+            "x-mosn-method" | "request_method" => Self::Method,
+            "x-mosn-path" | "request_path" => Self::Path,
+            "x-mosn-path-original" | "request_path_original" => Self::RawPath,
+            "x-mosn-querystring" | "request_arg" => Self::Query,
+            "request_uri" => Self::Target,
+            "x-mosn-host" | "authority" => Self::Host,
+            "x-mosn-scheme" | "request_scheme" => Self::Scheme,
+            "x-mosn-rpc-service" => Self::Header("service".to_owned()),
+            "x-mosn-rpc-method" => Self::RpcMethod,
+            "protocol" | "downstream_protocol" => Self::Protocol,
+            "downstream_remote_address" => Self::PeerAddress,
+            "downstream_local_address" => Self::ListenerAddress,
+            "listener_name" => Self::ListenerName,
+            "start_time" => Self::StartTime,
+            "bytes_received" => Self::BodyBytes,
+            "upstream_cluster" => Self::Cluster,
+            "upstream_host" | "upstream_local_address" => Self::UpstreamHost,
+            "response_code" | "x-mosn-status" => Self::ResponseCode,
+            _ => suffix("request_header_")
+                .map(Self::Header)
+                .or_else(|| suffix("response_header_").map(Self::ResponseHeader))
+                .or_else(|| suffix("request_arg_").map(Self::Parameter))
+                .or_else(|| suffix("cookie_").map(Self::Cookie))?,
+        })
+    }
+
+    pub(crate) fn value<'a>(&self, scope: Scope<'a>) -> Option<Cow<'a, str>> {
+        let request = scope.request;
+        Some(match self {
+            Self::Method => request.http()?.method.into(),
+            Self::Path => request.path()?.into(),
+            Self::RawPath => request.http()?.raw_path().into(),
+            Self::Query => request.http()?.query()?.into(),
+            Self::Target => request.http()?.target.into(),
+            Self::Host => request.authority()?,
+            Self::Scheme => request.http()?.scheme.into(),
+            Self::Header(name) => request.header(name)?,
+            Self::Parameter(name) => request.http()?.parameter(name)?,
+            Self::Cookie(name) => cookie(request, name)?.into(),
+            Self::RpcMethod => request
+                .header("sofa_head_method_name")
+                .or_else(|| request.header("method"))?,
+            Self::Protocol => request.protocol().into(),
+            Self::PeerAddress => request.peer().to_string().into(),
+            Self::ListenerAddress => request.listener().address.to_string().into(),
+            Self::ListenerName => request.listener().name.as_str().into(),
+            Self::StartTime => {
+                access_log::date(SystemTime::now() - request.moment().elapsed()).into()
+            }
+            Self::BodyBytes => request.body_bytes().to_string().into(),
+            Self::Cluster => scope.cluster?.into(),
+            Self::UpstreamHost => scope.host?.into(),
+            Self::ResponseCode => scope.response?.0.to_string().into(),
+            Self::ResponseHeader(name) => scope.response?.1.text(name)?,
+            Self::Unknown => return None,
+        })
+    }
+}

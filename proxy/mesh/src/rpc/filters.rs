@@ -1,0 +1,172 @@
+//! Runs a listener's filters on RPC requests and responses.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::downstream::follow;
+use super::request::FrameRequest;
+use super::{Call, Caller, Codec, Head};
+use crate::config::Listener;
+use crate::failure::{Cause, Failure};
+use crate::filter::{Extension, Mirroring, Progress, Verdict};
+use crate::route::Router;
+use crate::wasm::{Side, Stream};
+
+/// A request on its way through the filters.
+pub(super) struct Filtered {
+    caller: Rc<Caller>,
+    call: Call,
+    head: Head,
+    listener: Arc<Listener>,
+    router: Option<Arc<Router>>,
+    progress: Progress,
+    mirroring: Option<Mirroring>,
+}
+
+impl Filtered {
+    pub(super) fn new(
+        caller: &Rc<Caller>,
+        call: Call,
+        head: &Head,
+        listener: &Arc<Listener>,
+        router: Option<&Arc<Router>>,
+    ) -> Self {
+        Self {
+            caller: caller.clone(),
+            call,
+            head: *head,
+            listener: listener.clone(),
+            router: router.cloned(),
+            progress: Progress::default(),
+            mirroring: None,
+        }
+    }
+
+    /// Runs the filters and follows the route. The frame is copied only if a filter has to wait or
+    /// may change it.
+    pub(super) fn run(mut self, frame: &[u8]) {
+        let now = self.caller.connection.now();
+        match self.advance(frame, now) {
+            None => self.follow(frame, now),
+            Some(Verdict::Refuse(failure)) => self.call.fail(failure),
+            Some(verdict) => drop(tokio::task::spawn_local(
+                self.resume(frame.to_vec(), verdict),
+            )),
+        }
+    }
+
+    /// Runs filters until one returns a verdict that needs more than bookkeeping.
+    fn advance(&mut self, frame: &[u8], now: Instant) -> Option<Verdict> {
+        let request = FrameRequest::new(&self.caller, &self.listener, frame, now);
+        loop {
+            match self
+                .progress
+                .advance(&self.listener.filters, self.router.as_deref(), &request)?
+            {
+                Verdict::Extend(Extension::Mirror(mirroring)) => self.mirroring = Some(mirroring),
+                Verdict::Extend(Extension::Outliers(rule)) => {
+                    self.call.extras().outliers = Some(rule)
+                }
+                Verdict::Extend(
+                    Extension::BodyLimit(_) | Extension::Gzip(_) | Extension::Transcode(_),
+                ) => {}
+                other => return Some(other),
+            }
+        }
+    }
+
+    async fn resume(mut self, mut frame: Vec<u8>, mut verdict: Verdict) {
+        loop {
+            if let Err(failure) = self.apply(verdict, &mut frame).await {
+                return self.call.fail(failure);
+            }
+            let now = Instant::now();
+            match self.advance(&frame, now) {
+                Some(next) => verdict = next,
+                None => return self.follow(&frame, now),
+            }
+        }
+    }
+
+    async fn apply(&mut self, verdict: Verdict, frame: &mut Vec<u8>) -> Result<(), Failure> {
+        let codec = self.caller.codec;
+        match verdict.settled().await {
+            Verdict::Refuse(failure) => Err(failure),
+            Verdict::Edit(options) if !options.is_empty() => {
+                let mut headers = codec.editable_headers(frame);
+                options.apply_to_pairs(&mut headers);
+                replace_headers(codec, frame, &headers)
+            }
+            Verdict::Extend(Extension::Wasm(plugin)) => {
+                let request =
+                    FrameRequest::new(&self.caller, &self.listener, frame, Instant::now());
+                let stream = self.caller.worker.wasm.open(&plugin, &request)?;
+                self.call.extras().streams.push(stream.clone());
+                let headers = codec.editable_headers(frame);
+                stream
+                    .on_headers(Side::Request, headers.into_iter().collect(), true)
+                    .await?;
+                stream
+                    .changed_headers(Side::Request)
+                    .map_or(Ok(()), |headers| {
+                        replace_headers(codec, frame, &headers.to_strings())
+                    })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn follow(self, frame: &[u8], now: Instant) {
+        let request = FrameRequest::new(&self.caller, &self.listener, frame, now);
+        follow(
+            &self.caller,
+            self.call,
+            &self.head,
+            &request,
+            self.progress.route.as_deref(),
+            self.mirroring,
+        );
+    }
+}
+
+/// Changes the headers of a request. The request fails if that is impossible, because its host may
+/// rely on a header that a filter sets or removes.
+fn replace_headers(
+    codec: &dyn Codec,
+    frame: &mut Vec<u8>,
+    headers: &[(String, String)],
+) -> Result<(), Failure> {
+    let problem = "a filter changed the headers, but they are too large or the serialization is not Hessian 2";
+    *frame = codec
+        .replace_headers(frame, headers)
+        .ok_or(Failure::new(Cause::Internal, problem))?;
+    Ok(())
+}
+
+/// Passes a response through the WebAssembly filters of its request, in reverse order.
+pub(super) async fn respond(call: Call, streams: Vec<Rc<Stream>>, mut frame: Vec<u8>, code: u16) {
+    let Some(codec) = call.caller().map(|caller| caller.codec) else {
+        return call.answer(&frame, code, Instant::now());
+    };
+    for stream in streams.iter().rev() {
+        stream.set_upstream(code, None);
+        if let Err(failure) = stream
+            .on_headers(
+                Side::Response,
+                codec.editable_headers(&frame).into_iter().collect(),
+                true,
+            )
+            .await
+        {
+            return call.fail(failure);
+        }
+        // An error response of Dubbo has no attachments, and passes unchanged.
+        let changed = stream.changed_headers(Side::Response);
+        frame = changed
+            .and_then(|headers| codec.replace_headers(&frame, &headers.to_strings()))
+            .unwrap_or(frame);
+    }
+    call.answer(&frame, code, Instant::now());
+}

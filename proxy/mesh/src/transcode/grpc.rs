@@ -1,0 +1,268 @@
+//! Calls of gRPC methods with JSON messages.
+
+use std::future::poll_fn;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf as _, BytesMut};
+use hyper::Method;
+use prost::Message as _;
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor};
+use serde_json::{Value as Json, json};
+
+use super::binding::Binding;
+use super::{JSON, MESSAGE_BYTES_MAX, Transcoded, invalid, json_response, parse_json, undecodable};
+use crate::config::{HttpVersion, Section, read_file};
+use crate::failure::{Cause, Failure};
+use crate::headers::Headers;
+use crate::http::{Body, Chunk, Next, RequestHead, Response, Source, grpc};
+use crate::route::path;
+
+/// A gRPC message starts with a compression flag and a 32-bit length.
+const PREFIX_BYTES: usize = 5;
+
+#[derive(Debug)]
+pub(crate) struct Gateway {
+    bindings: Vec<Binding>,
+}
+
+impl Gateway {
+    pub(super) fn read(section: &Section<'_>) -> Option<Self> {
+        let file = section.required("descriptor_set")?;
+        let fail = |problem: String| section.error("descriptor_set", format!("{file}: {problem}"));
+        let bytes = read_file(file)
+            .map_err(|error| fail(error.to_string()))
+            .ok()?;
+        let hint = "`protoc --include_imports --descriptor_set_out=FILE` writes such a file";
+        let pool = DescriptorPool::decode(&bytes[..])
+            .map_err(|error| fail(format!("{error}; {hint}")))
+            .ok()?;
+        let names = section.texts("services");
+        for name in names
+            .iter()
+            .filter(|name| pool.get_service_by_name(name).is_none())
+        {
+            section.error("services", format!("{file} has no service {name:?}"));
+        }
+        let mut bindings = Vec::new();
+        for service in pool
+            .services()
+            .filter(|service| names.is_empty() || names.contains(&service.full_name()))
+        {
+            for method in service.methods() {
+                bindings.extend(
+                    Binding::all_of(&method)
+                        .map_err(|template| fail(format!("invalid path template {template:?}")))
+                        .ok()?,
+                );
+            }
+        }
+        Some(Self { bindings })
+    }
+
+    pub(super) fn request(
+        &self,
+        original: &RequestHead,
+        body: &[u8],
+        timeout_ms: i32,
+    ) -> Result<Transcoded, Failure> {
+        let (raw, query) = original
+            .target
+            .split_once('?')
+            .unwrap_or((&original.target, ""));
+        let path = path::normalize(raw);
+        let binding = self
+            .bindings
+            .iter()
+            .find(|binding| binding.matches(original.method.as_str(), &path));
+        let binding = binding.ok_or_else(|| {
+            Failure::new(
+                Cause::NoRoute,
+                format!("no method is bound to {} {path}", original.method),
+            )
+        })?;
+        let method = binding.method.clone();
+        let bodies = match parse_json(body)? {
+            Some(Json::Array(messages)) if method.is_client_streaming() => {
+                messages.into_iter().map(Some).collect()
+            }
+            body => vec![body],
+        };
+        let mut message = Vec::new();
+        for body in bodies {
+            let encoded =
+                DynamicMessage::deserialize(method.input(), binding.message(body, &path, query)?)
+                    .map_err(invalid)?
+                    .encode_to_vec();
+            message.extend([&[0][..], &(encoded.len() as u32).to_be_bytes(), &encoded].concat());
+            if message.len() > MESSAGE_BYTES_MAX {
+                return Err(Failure::new(
+                    Cause::Status(413),
+                    format!("the messages have more than {MESSAGE_BYTES_MAX} bytes"),
+                ));
+            }
+        }
+        let mut head = RequestHead::new(
+            Method::POST,
+            format!("/{}/{}", method.parent_service().full_name(), method.name()),
+            HttpVersion::Two,
+        );
+        head.headers = metadata(&original.headers);
+        head.headers.push("content-type", "application/grpc");
+        head.headers.set("te", "trailers");
+        if !method.is_server_streaming() {
+            // The value may have eight digits.
+            head.headers
+                .push("grpc-timeout", format!("{}m", timeout_ms.min(99_999_999)));
+        }
+        Ok(Transcoded::Grpc {
+            head,
+            message,
+            method,
+        })
+    }
+}
+
+/// Returns the headers that do not describe the encoding of a message.
+fn metadata(headers: &Headers) -> Headers {
+    let starts_with = |name: &[u8], start: &str| {
+        name.get(..start.len())
+            .is_some_and(|own| own.eq_ignore_ascii_case(start.as_bytes()))
+    };
+    headers
+        .iter()
+        .filter(|(name, _)| {
+            !["content-", "grpc-", "expect"]
+                .iter()
+                .any(|start| starts_with(name, start))
+        })
+        .collect()
+}
+
+/// Converts a response. A server stream becomes a JSON array that grows as messages arrive.
+pub(crate) async fn response(
+    method: MethodDescriptor,
+    response: Response,
+) -> Result<Response, Failure> {
+    if response.status != 200 {
+        return Err(undecodable(format!("HTTP status {}", response.status)));
+    }
+    let mut headers = metadata(&response.headers);
+    headers.push("content-type", JSON);
+    let mut messages = Messages {
+        body: response.body,
+        descriptor: method.output(),
+        input: BytesMut::new(),
+        trailers: response.headers,
+        is_finished: false,
+    };
+    let first = poll_fn(|cx| messages.poll_message(cx)).await?;
+    let body = match first {
+        Some(first) if method.is_server_streaming() => {
+            let array = JsonArray {
+                messages,
+                first: Some(first),
+            };
+            return Ok(Response {
+                status: 200,
+                reason: None,
+                headers,
+                body: Body::streaming(array, None),
+            });
+        }
+        Some(only) if poll_fn(|cx| messages.poll_message(cx)).await?.is_none() => Some(only),
+        Some(_) => return Err(undecodable("a unary method returned several messages")),
+        None => method.is_server_streaming().then(|| "[]".to_owned()),
+    };
+    match (messages.error(), body) {
+        (Some((status, error)), _) => Ok(json_response(status, &error)),
+        (None, Some(body)) => Ok(Response {
+            status: 200,
+            reason: None,
+            headers,
+            body: Body::full(body),
+        }),
+        (None, None) => Err(undecodable("it has no message")),
+    }
+}
+
+struct Messages {
+    body: Body,
+    descriptor: MessageDescriptor,
+    input: BytesMut,
+    /// The trailers. Until they arrive, these are the headers, which may already have the status.
+    trailers: Headers,
+    is_finished: bool,
+}
+
+impl Messages {
+    /// Returns the next message in JSON, or `None` at the end.
+    fn poll_message(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<String>, Failure>> {
+        loop {
+            if let Some(&[flag, ref length @ ..]) = self.input.first_chunk::<PREFIX_BYTES>() {
+                let length = u32::from_be_bytes(*length) as usize;
+                if flag != 0 || length > MESSAGE_BYTES_MAX {
+                    return Poll::Ready(Err(undecodable("a message is compressed or too large")));
+                }
+                if let Some(bytes) = self.input.get(PREFIX_BYTES..PREFIX_BYTES + length) {
+                    let message = DynamicMessage::decode(self.descriptor.clone(), bytes)
+                        .map_err(undecodable)?;
+                    self.input.advance(PREFIX_BYTES + length);
+                    return Poll::Ready(
+                        serde_json::to_string(&message)
+                            .map(Some)
+                            .map_err(undecodable),
+                    );
+                }
+            }
+            match ready!(self.body.poll_next(cx))? {
+                Some(Chunk::Data(data)) => self.input.extend_from_slice(&data),
+                Some(Chunk::Trailers(trailers)) => self.trailers = trailers,
+                None if self.input.is_empty() => return Poll::Ready(Ok(None)),
+                None => return Poll::Ready(Err(undecodable("its last message is incomplete"))),
+            }
+        }
+    }
+
+    /// Returns the HTTP status and the description of a call that has failed.
+    fn error(&self) -> Option<(u16, Json)> {
+        const UNKNOWN: u64 = 2;
+        let status = grpc::status(&self.trailers).unwrap_or(UNKNOWN);
+        let message =
+            percent_encoding::percent_decode(self.trailers.get("grpc-message").unwrap_or_default())
+                .decode_utf8_lossy();
+        (status != 0).then(|| {
+            (
+                grpc::http_status(status),
+                json!({ "code": status, "message": message }),
+            )
+        })
+    }
+}
+
+/// The messages of a server stream. An error after the first message becomes the last element.
+struct JsonArray {
+    messages: Messages,
+    first: Option<String>,
+}
+
+impl Source for JsonArray {
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next> {
+        let text = match self.first.take() {
+            Some(first) => format!("[{first}\n"),
+            None => match ready!(self.messages.poll_message(cx))? {
+                Some(message) => format!(",{message}\n"),
+                None => {
+                    self.messages.is_finished = true;
+                    self.messages.error().map_or("]".to_owned(), |(_, error)| {
+                        format!(",{}\n]", json!({ "error": error }))
+                    })
+                }
+            },
+        };
+        Poll::Ready(Ok(Some(Chunk::Data(text.into()))))
+    }
+
+    fn is_finished(&self) -> bool {
+        self.messages.is_finished
+    }
+}

@@ -1,0 +1,296 @@
+//! Calls of Java methods with JSON arguments, which Bolt and Dubbo have in common.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::path::Path;
+
+use diwan_generic::{parse_method, read_types};
+use diwan_hessian::{Throwable, Value};
+use diwan_java::{Types, from_value, to_value};
+use hyper::Method;
+use serde_json::{Value as Json, json};
+
+use super::{Transcoded, bolt, dubbo, invalid, json_response, parse_json};
+use crate::config::Section;
+use crate::failure::{Cause, Failure};
+use crate::http::{RequestHead, Response};
+use crate::route::path;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Bolt,
+    Dubbo,
+}
+
+/// The methods that callers may invoke. Only those in the configuration are reachable.
+pub(crate) struct Gateway {
+    protocol: Protocol,
+    types: Types,
+    /// The methods by their paths.
+    methods: HashMap<String, JavaMethod>,
+    /// Names of the request headers that become attachments.
+    forwarded: Vec<String>,
+}
+
+pub(super) struct JavaMethod {
+    pub(super) service: String,
+    pub(super) name: String,
+    pub(super) version: Option<String>,
+    pub(super) group: Option<String>,
+    parameter_types: Vec<String>,
+    parameter_names: Vec<String>,
+}
+
+/// A call with its converted arguments.
+pub(super) struct Invocation<'a> {
+    pub(super) method: &'a JavaMethod,
+    /// Each argument with the name of its parameter's class.
+    pub(super) arguments: Vec<(Value<'static>, String)>,
+    pub(super) attachments: Vec<(String, String)>,
+    pub(super) timeout_ms: i32,
+}
+
+/// The result of a call that reached a server.
+pub(super) enum Returned<'a> {
+    Value(Option<Value<'a>>),
+    Exception(Throwable),
+    /// The server could not call the method. The number is the equivalent HTTP status.
+    Error(u16, String),
+}
+
+impl fmt::Debug for Gateway {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.methods.keys()).finish()
+    }
+}
+
+impl Gateway {
+    pub(super) fn read(section: &Section<'_>, protocol: Protocol) -> Option<Self> {
+        let types = section
+            .text("types")
+            .map_or_else(|| Ok(Types::default()), |file| read_types(Path::new(file)));
+        let types = types
+            .map_err(|error| section.error("types", error.to_string()))
+            .ok()?;
+        let mut methods = HashMap::new();
+        if !section.has("methods") {
+            section.error(
+                "methods",
+                "is missing: list the methods that callers may invoke",
+            );
+        }
+        for entry in section.sections("methods") {
+            let Some(method) = JavaMethod::read(&entry, protocol, &types) else {
+                continue;
+            };
+            let path = entry.text("path").map_or_else(
+                || format!("/{}/{}", interface(&method.service), method.name),
+                str::to_owned,
+            );
+            if methods.insert(path.clone(), method).is_some() {
+                entry.error("path", format!("another method also has the path {path}"));
+            }
+        }
+        let forwarded = ["traceparent", "tracestate"]
+            .into_iter()
+            .chain(section.texts("forward_headers"));
+        Some(Self {
+            protocol,
+            types,
+            methods,
+            forwarded: forwarded.map(str::to_owned).collect(),
+        })
+    }
+
+    pub(super) fn request(
+        &self,
+        head: &RequestHead,
+        body: &[u8],
+        timeout_ms: i32,
+    ) -> Result<Transcoded, Failure> {
+        let path = path::normalize(head.target.split('?').next().unwrap_or_default());
+        let method = self.methods.get(&*path).ok_or_else(|| {
+            Failure::new(Cause::NoRoute, format!("no method has the path {path}"))
+        })?;
+        if head.method != Method::POST {
+            return Err(Failure::new(
+                Cause::Status(405),
+                "methods are called with POST",
+            ));
+        }
+        let arguments = method.arguments(parse_json(body)?)?;
+        let arguments = arguments
+            .iter()
+            .zip(&method.parameter_types)
+            .enumerate()
+            .map(|(index, (json, class))| {
+                let converted = self
+                    .check_classes(json, class)
+                    .and_then(|()| to_value(json, Some(class), &self.types).map_err(invalid));
+                converted.map_err(|failure| failure.within(format_args!("argument {}", index + 1)))
+            });
+        let attachments = self
+            .forwarded
+            .iter()
+            .filter_map(|name| Some((name.clone(), head.headers.text(name)?.into_owned())));
+        let invocation = Invocation {
+            method,
+            arguments: arguments.collect::<Result<_, _>>()?,
+            attachments: attachments.collect(),
+            timeout_ms,
+        };
+        match self.protocol {
+            Protocol::Bolt => bolt::request(&invocation),
+            Protocol::Dubbo => Ok(dubbo::request(&invocation)),
+        }
+    }
+
+    /// Rejects markers that name a class outside the types file. A caller that can choose classes can
+    /// attack the server's deserializer.
+    fn check_classes(&self, json: &Json, declared: &str) -> Result<(), Failure> {
+        let check = |class: &str| {
+            let is_listed = class == declared
+                || class == "java.sql.Timestamp"
+                || self.types.is_object(class)
+                || self.types.constants(class).is_some();
+            if is_listed {
+                Ok(())
+            } else {
+                Err(invalid(format!(
+                    "the class {class:?} is not in the types file"
+                )))
+            }
+        };
+        match json {
+            Json::Array(items) => match &items[..] {
+                // Jackson's form of a typed array.
+                [Json::String(class), Json::Array(_)] if class.starts_with('[') => {
+                    Err(invalid("an array cannot name its class"))
+                }
+                _ => items
+                    .iter()
+                    .try_for_each(|item| self.check_classes(item, declared)),
+            },
+            Json::Object(fields) => {
+                fields
+                    .iter()
+                    .try_for_each(|(key, value)| match (key.as_str(), value.as_str()) {
+                        ("$class" | "@type", Some(class)) => check(class),
+                        ("$enum", Some(constant)) => check(
+                            constant
+                                .rsplit_once('.')
+                                .map_or(constant, |(class, _)| class),
+                        ),
+                        _ => self.check_classes(value, declared),
+                    })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn response(&self, frame: &[u8]) -> Result<Response, Failure> {
+        let returned = match self.protocol {
+            Protocol::Bolt => bolt::response(frame)?,
+            Protocol::Dubbo => dubbo::response(frame)?,
+        };
+        Ok(match returned {
+            Returned::Value(value) => {
+                json_response(200, &value.as_ref().map_or(Json::Null, from_value))
+            }
+            Returned::Exception(thrown) => json_response(
+                500,
+                &json!({ "exception": thrown.class, "message": thrown.message }),
+            ),
+            // Servers append a stack trace, which is not meant for callers.
+            Returned::Error(status, message) => {
+                json_response(status, &json!({ "message": message.lines().next() }))
+            }
+        })
+    }
+}
+
+/// Returns the interface in a SOFARPC service name such as `com.x.Echo:1.0`.
+fn interface(service: &str) -> &str {
+    service.split(':').next().unwrap_or(service)
+}
+
+impl JavaMethod {
+    fn read(section: &Section<'_>, protocol: Protocol, types: &Types) -> Option<Self> {
+        let service = section.required("service")?;
+        let parsed = parse_method(section.required("method")?);
+        let (name, declared) = parsed
+            .map_err(|problem| section.error("method", problem))
+            .ok()?;
+        let parameter_types = match (declared, &types.methods(interface(service), name)[..]) {
+            (Some(declared), _) => declared,
+            (None, [only]) => only.to_vec(),
+            (None, _) => {
+                section.error(
+                    "method",
+                    format!("needs its parameter types, as in \"{name}(long,java.lang.String)\""),
+                );
+                return None;
+            }
+        };
+        let parameter_names: Vec<_> = section
+            .texts("parameters")
+            .into_iter()
+            .map(str::to_owned)
+            .collect();
+        if !parameter_names.is_empty() && parameter_names.len() != parameter_types.len() {
+            section.error(
+                "parameters",
+                format!("must have {} names", parameter_types.len()),
+            );
+        }
+        let of_dubbo = |key| {
+            (protocol == Protocol::Dubbo)
+                .then(|| section.text(key))
+                .flatten()
+                .map(str::to_owned)
+        };
+        // SOFARPC's default version is 1.0.
+        let service = if protocol == Protocol::Bolt && !service.contains(':') {
+            format!("{service}:1.0")
+        } else {
+            service.to_owned()
+        };
+        Some(Self {
+            service,
+            name: name.to_owned(),
+            version: of_dubbo("version"),
+            group: of_dubbo("group"),
+            parameter_types,
+            parameter_names,
+        })
+    }
+
+    /// Splits a body into the arguments.
+    fn arguments(&self, body: Option<Json>) -> Result<Vec<Json>, Failure> {
+        let count = self.parameter_types.len();
+        let arguments = match body {
+            None => Vec::new(),
+            Some(Json::Array(arguments)) => arguments,
+            Some(Json::Object(mut named)) if self.parameter_names.len() == count => {
+                let arguments = self
+                    .parameter_names
+                    .iter()
+                    .map(|name| named.remove(name).unwrap_or_default())
+                    .collect();
+                match named.keys().next() {
+                    Some(other) => return Err(invalid(format!("unknown parameter {other:?}"))),
+                    None => arguments,
+                }
+            }
+            Some(only) => vec![only],
+        };
+        if arguments.len() != count {
+            return Err(invalid(format!(
+                "{} takes {count} arguments, but the body has {}",
+                self.name,
+                arguments.len()
+            )));
+        }
+        Ok(arguments)
+    }
+}

@@ -1,0 +1,237 @@
+//! The `transcoder` filter, which converts HTTP requests to other protocols
+//! (`mosn/mosn:pkg/filter/stream/transcoder`).
+
+mod binding;
+mod bolt;
+mod dubbo;
+mod grpc;
+mod java;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost_reflect::MethodDescriptor;
+use serde_json::{Value as Json, json};
+
+pub(crate) use self::grpc::response as grpc_response;
+use self::java::Protocol;
+use crate::config::{HttpVersion, Section};
+use crate::failure::{Cause, Failure, LocalResponse};
+use crate::filter::{Extension, Filter, Phase, Verdict};
+use crate::http::{self, Body, RequestHead, Response};
+use crate::request::Request;
+use crate::route::Route;
+use crate::rpc::Codec;
+
+/// Maximum size of a message that is converted, in bytes.
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
+const JSON: &str = "application/json";
+
+/// The transcoders of a filter. The first whose header condition holds applies.
+#[derive(Debug)]
+pub(crate) struct Rules(Vec<(Option<(String, String)>, Arc<Transcoder>)>);
+
+#[derive(Debug)]
+pub(crate) enum Transcoder {
+    /// Only selects the version of HTTP towards the host.
+    Version(HttpVersion),
+    /// Uses the headers and the body as the header map and the content of a Bolt frame.
+    RawBolt,
+    Java(java::Gateway),
+    Grpc(grpc::Gateway),
+}
+
+/// A request in the protocol of its host.
+pub(crate) enum Transcoded {
+    Call {
+        codec: &'static dyn Codec,
+        service: String,
+        frame: Vec<u8>,
+    },
+    Grpc {
+        head: RequestHead,
+        message: Vec<u8>,
+        method: MethodDescriptor,
+    },
+}
+
+impl Rules {
+    pub(crate) fn read(section: &Section<'_>) -> Self {
+        // MOSN can also transcode before routing. Routes here always match the HTTP request.
+        section.not_needed(&["trans"]);
+        let rules = section.sections("rules");
+        let rules = rules.iter().filter_map(|rule| {
+            let matcher = rule.section_or_empty("matcher_config")?;
+            if let Some(other) = matcher
+                .text("matcher_type")
+                .filter(|kind| *kind != "simpleMatcher")
+            {
+                matcher.error(
+                    "matcher_type",
+                    format!("unknown matcher {other:?}: expected simpleMatcher"),
+                );
+            }
+            let header = matcher.section("config").and_then(|header| {
+                Some((
+                    header.required("name")?.to_owned(),
+                    header.required("value")?.to_owned(),
+                ))
+            });
+            let info = rule.section_or_empty("rule_info")?;
+            info.not_needed(&["description"]);
+            let of_protocol = match info.text("upstream_protocol") {
+                Some("Http1") => Some("http2Tohttp"),
+                Some("Http2") => Some("httpTohttp2"),
+                Some("bolt") => Some("http2bolt_simple"),
+                _ => None,
+            };
+            let kind = info
+                .text("type")
+                .or(of_protocol)
+                .or_else(|| info.required("type"))?;
+            Some((
+                header,
+                Transcoder::read(kind, &info.section_or_empty("config")?)?,
+            ))
+        });
+        let mut rules: Vec<_> = rules.collect();
+        rules.extend(
+            section
+                .text("type")
+                .and_then(|kind| Some((None, Transcoder::read(kind, section)?))),
+        );
+        Self(rules)
+    }
+}
+
+impl Filter for Rules {
+    fn phase(&self) -> Phase {
+        Phase::AfterRoute
+    }
+
+    fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
+        let holds = |(name, value): &(String, String)| {
+            request.header(name).is_some_and(|own| own == *value)
+        };
+        let found = self
+            .0
+            .iter()
+            .find(|(header, _)| header.as_ref().is_none_or(holds));
+        found.map_or(Verdict::Continue, |(_, transcoder)| {
+            Verdict::Extend(Extension::Transcode(transcoder.clone()))
+        })
+    }
+}
+
+impl Transcoder {
+    fn read(kind: &str, section: &Section<'_>) -> Option<Arc<Self>> {
+        Some(Arc::new(match kind {
+            "http2Tohttp" => Self::Version(HttpVersion::One),
+            "httpTohttp2" => Self::Version(HttpVersion::Two),
+            "http2bolt_simple" => Self::RawBolt,
+            "json2bolt" => Self::Java(java::Gateway::read(section, Protocol::Bolt)?),
+            "json2dubbo" => Self::Java(java::Gateway::read(section, Protocol::Dubbo)?),
+            "json2grpc" => Self::Grpc(grpc::Gateway::read(section)?),
+            other => {
+                let known = "json2bolt, json2dubbo, json2grpc, http2bolt_simple, httpTohttp2 or http2Tohttp";
+                section.warn(
+                    "type",
+                    format!("unknown transcoder {other:?} is ignored: expected {known}"),
+                );
+                return None;
+            }
+        }))
+    }
+
+    pub(crate) fn version(&self) -> Option<HttpVersion> {
+        match self {
+            Self::Version(version) => Some(*version),
+            Self::Grpc(_) => Some(HttpVersion::Two),
+            Self::RawBolt | Self::Java(_) => None,
+        }
+    }
+
+    /// Returns whether the request's body has to be converted. Native gRPC calls pass through.
+    pub(crate) fn converts(&self, head: &RequestHead) -> bool {
+        match self {
+            Self::Version(_) => false,
+            Self::Grpc(_) => !http::grpc::is_grpc(&head.headers),
+            Self::RawBolt | Self::Java(_) => true,
+        }
+    }
+
+    /// Reads and converts a request. `timeout` is passed on to the host.
+    pub(crate) async fn request(
+        &self,
+        head: &RequestHead,
+        mut body: Body,
+        timeout: Duration,
+    ) -> Result<Transcoded, Failure> {
+        if head.is_websocket {
+            return Err(invalid("a WebSocket cannot be converted"));
+        }
+        let (body, _) = body.collect(MESSAGE_BYTES_MAX).await?;
+        let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
+        match self {
+            Self::Java(gateway) => gateway.request(head, &body, timeout_ms),
+            Self::Grpc(gateway) => gateway.request(head, &body, timeout_ms),
+            Self::RawBolt | Self::Version(_) => bolt::raw_request(head, &body, timeout_ms),
+        }
+    }
+
+    /// Converts the response frame of a [`Transcoded::Call`].
+    pub(crate) fn response(&self, frame: &[u8]) -> Result<Response, Failure> {
+        match self {
+            Self::Java(gateway) => gateway.response(frame),
+            _ => bolt::raw_response(frame),
+        }
+    }
+
+    /// Gives a failure a JSON body if the caller expects JSON.
+    pub(crate) fn failure(&self, mut failure: Failure) -> Failure {
+        if matches!(self, Self::Java(_) | Self::Grpc(_)) && failure.response.is_none() {
+            let mut headers: crate::headers::Headers =
+                [("content-type", JSON)].into_iter().collect();
+            if failure.cause == Cause::Status(405) {
+                headers.push("allow", "POST");
+            }
+            let body = json!({ "message": failure.text }).to_string().into();
+            failure.response = Some(Box::new(LocalResponse {
+                headers,
+                body,
+                grpc_status: None,
+            }));
+        }
+        failure
+    }
+}
+
+/// Returns the failure of a request that does not fit its method.
+fn invalid(problem: impl std::fmt::Display) -> Failure {
+    Failure::new(Cause::Codec, problem.to_string())
+}
+
+/// Returns the failure of a response that cannot be converted.
+fn undecodable(problem: impl std::fmt::Display) -> Failure {
+    Failure::new(
+        Cause::Lost,
+        format!("cannot decode the response: {problem}"),
+    )
+}
+
+/// Parses a JSON body. Returns `None` if it is empty.
+fn parse_json(body: &[u8]) -> Result<Option<Json>, Failure> {
+    let body = body
+        .strip_prefix(b"\xef\xbb\xbf")
+        .unwrap_or(body)
+        .trim_ascii();
+    (!body.is_empty())
+        .then(|| serde_json::from_slice(body))
+        .transpose()
+        .map_err(|error| invalid(format!("invalid JSON: {error}")))
+}
+
+fn json_response(status: u16, json: &Json) -> Response {
+    Response::new(status, JSON, Bytes::from(json.to_string()))
+}

@@ -1,0 +1,246 @@
+//! The configuration of WebAssembly filters (`mosn/mosn:pkg/filter/stream/proxywasm/configs.go`).
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use wasmi::{CompilationMode, Config, Engine, ExternType, Linker, Module};
+
+use super::host::Host;
+use super::sandbox::{self, Data, Sandbox};
+use super::{abi, globals, wasi};
+use crate::cluster::Clusters;
+use crate::config::{Section, Value, read_file, to_json};
+use crate::headers::Headers;
+
+const FUEL_DEFAULT: u64 = 20_000_000;
+const MEMORY_MIB_DEFAULT: usize = 64;
+const ABI_VERSIONS: [&str; 3] = [
+    "proxy_abi_version_0_2_1",
+    "proxy_abi_version_0_2_0",
+    "proxy_abi_version_0_1_0",
+];
+
+/// A compiled module with the settings of its virtual machine.
+pub(super) struct Program {
+    /// The name in logs and metrics. Programs with the same name share data and metrics.
+    pub(super) name: String,
+    pub(super) module: Module,
+    pub(super) linker: Linker<Data>,
+    /// The fuel of one callback. An instruction costs about one unit.
+    pub(super) fuel: u64,
+    pub(super) memory_bytes_max: usize,
+    pub(super) configuration: Vec<u8>,
+}
+
+/// One configured filter.
+pub(crate) struct Plugin {
+    pub(super) program: Arc<Program>,
+    pub(super) root_context: u32,
+    /// Selects one of several filters in a module.
+    pub(super) root_id: String,
+    pub(super) configuration: Vec<u8>,
+    /// The clusters that HTTP callouts may name.
+    pub(super) clusters: Clusters,
+}
+
+impl fmt::Debug for Plugin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.program.name)
+    }
+}
+
+/// Collects the WebAssembly filters of a configuration while it is parsed.
+#[derive(Default)]
+pub(crate) struct Plugins {
+    /// The entries of `wasm_global_plugins`. An invalid one is `None`.
+    global: BTreeMap<String, Option<Arc<Program>>>,
+    used: RefCell<Vec<Arc<Plugin>>>,
+}
+
+impl Plugins {
+    pub(crate) fn read(root: &Section<'_>) -> Self {
+        let sections = root.sections("wasm_global_plugins");
+        let global = sections.iter().filter_map(|section| {
+            let name = section.required("plugin_name")?;
+            Some((name.to_owned(), Program::read(section, Some(name))))
+        });
+        Self {
+            global: global.collect(),
+            used: RefCell::default(),
+        }
+    }
+
+    /// Parses a filter, and starts its module once to find out whether it accepts the configuration.
+    pub(crate) fn read_filter(
+        &self,
+        section: &Section<'_>,
+        clusters: &Clusters,
+    ) -> Option<Arc<Plugin>> {
+        let program = match section.text("from_wasm_plugin") {
+            Some(name) => self.global.get(name).cloned().unwrap_or_else(|| {
+                section.error(
+                    "from_wasm_plugin",
+                    format!("wasm_global_plugins has no plugin {name:?}"),
+                );
+                None
+            }),
+            None => Program::read(section, None),
+        };
+        section.not_needed(&["instance_num"]);
+        let root_context = section
+            .number("root_context_id")
+            .filter(|id| *id > 0)
+            .unwrap_or(1);
+        let root_id = section.text("root_id").unwrap_or_default().to_owned();
+        let configuration = read_configuration(section).unwrap_or_else(|| read_pairs(section));
+        let plugin = Arc::new(Plugin {
+            program: program?,
+            root_context,
+            root_id,
+            configuration,
+            clusters: clusters.clone(),
+        });
+        if let Err(problem) = Sandbox::start(Host::on_trial(plugin.clone())) {
+            section.error(
+                "",
+                format!(
+                    "the module {} does not start: {problem}",
+                    plugin.program.name
+                ),
+            );
+            return None;
+        }
+        self.used.borrow_mut().push(plugin.clone());
+        Some(plugin)
+    }
+
+    pub(crate) fn into_used(self) -> Vec<Arc<Plugin>> {
+        self.used.into_inner()
+    }
+}
+
+/// Returns `configuration` as Envoy passes it: a string unchanged, and other values as JSON.
+fn read_configuration(section: &Section<'_>) -> Option<Vec<u8>> {
+    let node = section.node("configuration")?;
+    Some(match &node.value {
+        Value::Text(text) => text.clone().into(),
+        _ => to_json(node, &|_| false).to_string().into(),
+    })
+}
+
+/// Returns the remaining strings of a section as MOSN passes them, in the format of a header map.
+fn read_pairs(section: &Section<'_>) -> Vec<u8> {
+    let unread = section.unread_keys();
+    let pairs = unread.into_iter().filter_map(|key| match &section.node(key)?.value {
+        Value::Text(text) => Some((key, text)),
+        _ => {
+            section.warn(key, "has no effect: only strings are passed to the module; use `configuration` for JSON");
+            None
+        }
+    });
+    let (pairs, mut bytes): (Headers, _) = (pairs.collect(), Vec::new());
+    if pairs.len() > 0 {
+        abi::write_map(&mut bytes, &pairs);
+    }
+    bytes
+}
+
+impl Program {
+    fn read(outer: &Section<'_>, name: Option<&str>) -> Option<Arc<Self>> {
+        // Each worker has one instance, and the engine is always wasmi. MOSN ignores `cpu` and `mem`.
+        outer.not_needed(&["instance_num"]);
+        let section = outer.section_or_empty("vm_config")?;
+        section.not_needed(&["engine", "cpu", "mem"]);
+        let fuel = section
+            .number("fuel")
+            .filter(|fuel| *fuel > 0)
+            .unwrap_or(FUEL_DEFAULT);
+        let memory_mib = section
+            .number::<u16>("memory_mib")
+            .filter(|mib| *mib > 0)
+            .map_or(MEMORY_MIB_DEFAULT, usize::from);
+        let (configuration, id) = (
+            read_configuration(&section).unwrap_or_default(),
+            section.text("vm_id"),
+        );
+        let path = section.required("path")?;
+        let compiled = read_file(path)
+            .map_err(|error| error.to_string())
+            .and_then(|bytes| compile(&bytes));
+        let linked = compiled.and_then(|module| Ok((link(&module, &section)?, module)));
+        let (linker, module) = linked
+            .map_err(|problem| section.error("path", format!("{path}: {problem}")))
+            .ok()?;
+        let name = id.or(name).unwrap_or(path).to_owned();
+        Some(Arc::new(Self {
+            name,
+            module,
+            linker,
+            fuel,
+            memory_bytes_max: memory_mib << 20,
+            configuration,
+        }))
+    }
+}
+
+fn compile(bytes: &[u8]) -> Result<Module, String> {
+    if !bytes.starts_with(b"\0asm") {
+        return Err("not a binary WebAssembly module".to_owned());
+    }
+    let mut config = Config::default();
+    // Lazy compilation would charge its fuel to the first request.
+    config
+        .consume_fuel(true)
+        .compilation_mode(CompilationMode::Eager)
+        .wasm_multi_memory(false)
+        .ignore_custom_sections(true);
+    let bytes = globals::export_all(bytes).ok_or("the module is truncated or malformed")?;
+    let module = Module::new(&Engine::new(&config), bytes)
+        .map_err(|error| format!("invalid module: {error}"))?;
+    if !ABI_VERSIONS
+        .iter()
+        .any(|name| module.get_export(name).is_some())
+    {
+        return Err(format!(
+            "not a proxy-wasm module: it does not export {}",
+            ABI_VERSIONS[0]
+        ));
+    }
+    Ok(module)
+}
+
+/// Resolves a module's imports. A function of the ABI or of WASI that the proxy lacks returns an error
+/// when it is called, because SDKs import functions that a filter never uses.
+fn link(module: &Module, section: &Section<'_>) -> Result<Linker<Data>, String> {
+    let mut linker = Linker::new(module.engine());
+    linker.allow_shadowing(true);
+    for import in module.imports() {
+        let (space, name) = (import.module(), import.name());
+        let function = match (space, abi::function(name)) {
+            ("wasi_snapshot_preview1" | "wasi_unstable", _) => Some(wasi::function(name)),
+            ("env", None) if name.starts_with("proxy_") => {
+                section.warn("path", format!("the module imports {name}, which is not supported and returns UNIMPLEMENTED"));
+                Some(abi::unimplemented as _)
+            }
+            ("env", function) => function,
+            _ => None,
+        };
+        let (Some(function), ExternType::Func(signature)) = (function, import.ty()) else {
+            return Err(format!(
+                "the module imports {space}.{name}, which is not part of proxy-wasm"
+            ));
+        };
+        let defined = linker.func_new(
+            space,
+            name,
+            signature.clone(),
+            move |caller, arguments, results| {
+                sandbox::call_host(function, caller, arguments, results)
+            },
+        );
+        defined.map_err(|error| error.to_string())?;
+    }
+    Ok(linker)
+}
