@@ -222,6 +222,6 @@ async fn answers_of_bolt_get_the_headers_of_their_route() {
         panic!("no frame")
     };
     let headers: Vec<_> = HeaderMap::new(frame.header).iter().flatten().collect();
-    assert_eq!(headers, [("zone", "b")]);
+    assert_eq!(headers, [("zone", "a,b")]);
     assert_eq!((frame.head.id, frame.content), (7, &b"content"[..]));
 }

@@ -74,7 +74,7 @@ fn every_mistake_is_named_with_its_place() {
             "\"type\": \"proxy\"",
             "\"type\": \"proxi\"",
             false,
-            "\"proxi\" has no effect",
+            "unknown filter \"proxi\" is ignored",
         ),
         (
             "\"c\" }}",

@@ -8,9 +8,15 @@ mod calls;
 mod configuration;
 #[path = "../../../core/net/tests/support/free_port.rs"]
 mod free_port;
+mod gateway_filters;
 mod hosts;
 mod http;
+mod routes;
 mod stopping;
+mod streams;
 mod support;
 mod tcp;
 mod upgrade;
+mod wasm;
+mod web;
+mod websocket;

@@ -1,8 +1,10 @@
-//! Peers for proxy benchmarks: an upstream that responds immediately in three protocols, and a load
-//! generator for HTTP/1.
+//! Peers for proxy benchmarks: upstreams that respond immediately, and load generators for HTTP/1 and
+//! gRPC.
 
+mod grpc;
 mod http;
 mod poll;
+mod tally;
 mod upstream;
 
 use clap::Parser;
@@ -25,6 +27,16 @@ enum Arguments {
         /// Process ID of the proxy
         pid: u32,
     },
+    /// Respond to unary gRPC calls
+    GrpcUpstream { addr: String },
+    /// Like `http`, with this many concurrent gRPC calls on each connection
+    Grpc {
+        addr: String,
+        connections: usize,
+        in_flight: usize,
+        seconds: u64,
+        pid: u32,
+    },
 }
 
 fn main() -> Result<(), String> {
@@ -36,5 +48,13 @@ fn main() -> Result<(), String> {
             seconds,
             pid,
         } => http::load(&addr, connections, seconds, pid),
+        Arguments::GrpcUpstream { addr } => grpc::serve(&addr),
+        Arguments::Grpc {
+            addr,
+            connections,
+            in_flight,
+            seconds,
+            pid,
+        } => grpc::load(&addr, connections, in_flight, seconds, pid),
     }
 }

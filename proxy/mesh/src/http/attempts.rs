@@ -54,8 +54,11 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
-    /// Records the result, as an HTTP status.
+    /// Records the result, as an HTTP status, unless the attempt already has one.
     pub(crate) fn finish(&mut self, code: u16) {
+        if self.result != Counter::RequestLocalReset {
+            return;
+        }
         self.end(
             if code < 500 {
                 Counter::ResponseSuccess

@@ -121,10 +121,11 @@ impl Request for HttpRequest<'_> {
     }
 }
 
-/// A filter that also sees the response.
-enum ResponseFilter {
-    Gzip(Arc<Gzip>),
-    Wasm(Rc<Stream>),
+/// The filters that also see the response.
+#[derive(Default)]
+struct ResponseFilters {
+    wasm: Vec<Rc<Stream>>,
+    gzip: Option<Arc<Gzip>>,
 }
 
 /// One request and its response.
@@ -132,7 +133,7 @@ pub(super) struct Exchange {
     caller: Rc<Caller>,
     /// The record, until the response has ended.
     record: Option<Record>,
-    filters: Vec<ResponseFilter>,
+    filters: ResponseFilters,
 }
 
 impl Drop for Exchange {
@@ -147,7 +148,7 @@ impl Exchange {
         Self {
             caller: caller.clone(),
             record: Some(Record::begin(caller)),
-            filters: Vec::new(),
+            filters: ResponseFilters::default(),
         }
     }
 
@@ -194,27 +195,23 @@ impl Exchange {
             local::failure(record.failure.insert(failure), is_grpc)
         };
         let mut response = result.unwrap_or_else(|failure| fail(failure, record));
-        for filter in self.filters.iter().rev() {
-            match filter {
-                ResponseFilter::Gzip(gzip) => gzip.compress(&head.headers, &mut response),
-                ResponseFilter::Wasm(stream) => {
-                    let upstream = record.cluster.as_ref().zip(record.attempt.as_ref());
-                    stream.set_upstream(
-                        response.status,
-                        upstream.map(|(cluster, attempt)| (cluster.clone(), attempt.host.clone())),
-                    );
-                    if let Err(failure) =
-                        Box::pin(wasm::filter_response(stream, &mut response)).await
-                    {
-                        // The host is not to blame for this failure.
-                        record
-                            .attempt
-                            .iter_mut()
-                            .for_each(|attempt| attempt.finish(response.status));
-                        response = fail(failure, record);
-                    }
+        for stream in self.filters.wasm.iter().rev() {
+            let upstream = record.cluster.as_ref().zip(record.attempt.as_ref());
+            stream.set_upstream(
+                response.status,
+                upstream.map(|(cluster, attempt)| (cluster.clone(), attempt.host.clone())),
+            );
+            if let Err(failure) = Box::pin(wasm::filter_response(stream, &mut response)).await {
+                // The host is not to blame for this failure.
+                if let Some(attempt) = &mut record.attempt {
+                    attempt.finish(response.status);
                 }
+                response = fail(failure, record);
             }
+        }
+        // Compression comes last, so that the other filters see the plain body.
+        if let Some(gzip) = &self.filters.gzip {
+            gzip.compress(&head.headers, &mut response);
         }
         record.response(&response);
         response
@@ -230,7 +227,7 @@ struct RequestStage<'a> {
     caller: &'a Caller,
     listener: &'a Listener,
     record: &'a mut Record,
-    filters: &'a mut Vec<ResponseFilter>,
+    filters: &'a mut ResponseFilters,
     options: Options,
 }
 
@@ -256,9 +253,7 @@ impl RequestStage<'_> {
                         meter.limit.set(Some(limit));
                     }
                 }
-                Verdict::Extend(Extension::Gzip(gzip)) => {
-                    self.filters.push(ResponseFilter::Gzip(gzip))
-                }
+                Verdict::Extend(Extension::Gzip(gzip)) => self.filters.gzip = Some(gzip),
                 Verdict::Extend(Extension::Mirror(mirroring)) => {
                     self.options.mirroring = Some(mirroring)
                 }
@@ -271,7 +266,7 @@ impl RequestStage<'_> {
                         self.caller.worker.wasm.open(&plugin, &request)?,
                         request.parts.scheme,
                     );
-                    self.filters.push(ResponseFilter::Wasm(stream.clone()));
+                    self.filters.wasm.push(stream.clone());
                     wasm::filter_request(&stream, scheme, head, &mut body).await?;
                 }
             }

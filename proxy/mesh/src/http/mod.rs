@@ -25,7 +25,7 @@ use std::time::Duration;
 
 pub(crate) use attempts::Attempts;
 pub(crate) use body::{Body, Chunk, Next, Source};
-use diwan_net::{Serving, Socket};
+use diwan_net::{CloseReason, Serving, Socket, Stats};
 pub(crate) use message::{RequestHead, Response, WholeResponse};
 pub(crate) use one::fuzz_messages;
 pub(crate) use pool::Pool;
@@ -60,11 +60,22 @@ pub(crate) fn serve(
         connection: socket.connection().clone(),
         is_tls: socket.is_tls(),
     });
-    if is_two {
+    let connection = caller.connection.clone();
+    let serving: Serving = if is_two {
         Box::pin(two::serve(caller, socket))
     } else {
         Box::pin(one::serve(caller, socket))
-    }
+    };
+    Box::pin(async move {
+        let (reason, stats) = (serving.await, connection.stats());
+        match reason {
+            CloseReason::Framing(_) => Stats::add(&stats.framing_lost, 1),
+            CloseReason::SlowFrame(_) => Stats::add(&stats.frame_slow, 1),
+            CloseReason::Idle(_) => Stats::add(&stats.idle_closed, 1),
+            _ => {}
+        }
+        reason
+    })
 }
 
 /// Executor that runs hyper's background tasks on the connection's worker thread.

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::cluster::Metadata;
 use crate::config::{HttpVersion, Report, Section, files, read_metadata, read_tree};
-use crate::filter::{self, Environment};
+use crate::filter::{self, Environment, Phase};
 
 /// The objects that routes refer to by name.
 struct Context<'c> {
@@ -103,10 +103,11 @@ impl Context<'_> {
             .unwrap_or_default()
             .into_iter()
             .filter_map(|(kind, config)| {
-                Some((
-                    kind.to_owned(),
-                    filter::read_filter(kind, &config, self.environment)?,
-                ))
+                let filter = filter::read_filter(kind, &config, self.environment)?;
+                if filter.phase() == Phase::BeforeRoute {
+                    config.warn("", "has no effect: this filter runs before routing");
+                }
+                Some((kind.to_owned(), filter))
             });
         let filters = filters.collect();
         let action = if let Some(direct) = section.section("direct_response") {

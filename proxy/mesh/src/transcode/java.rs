@@ -124,6 +124,13 @@ impl Gateway {
             .zip(&method.parameter_types)
             .enumerate()
             .map(|(index, (json, class))| {
+                // A primitive type has no null, and a server would silently use 0 instead.
+                if json.is_null() && !class.contains(['.', '[']) {
+                    return Err(invalid(format!(
+                        "argument {}: a {class} is required",
+                        index + 1
+                    )));
+                }
                 let converted = self
                     .check_classes(json, class)
                     .and_then(|()| to_value(json, Some(class), &self.types).map_err(invalid));

@@ -344,7 +344,7 @@ fn http_call(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
         .map_or(CALLOUT_TIMEOUT_DEFAULT, |ms| {
             Duration::from_millis(ms.into())
         });
-    let (headers, body) = (read_map(call.bytes(2)?, true)?, call.bytes(4)?);
+    let (mut headers, body) = (read_map(call.bytes(2)?, true)?, call.bytes(4)?);
     let mut callout = match host.plugin.clusters.get(&*name) {
         Some(cluster) => {
             let head = RequestHead::new(hyper::Method::GET, "/", HttpVersion::One);
@@ -365,6 +365,13 @@ fn http_call(host: &mut Host, call: &mut HostCall<'_>) -> Result<(), Status> {
     {
         return Err(Status::INTERNAL_FAILURE);
     }
+    // A URL determines the host and the path, because MOSN's modules may pass the request's own headers.
+    let has_url = matches!(callout.destination, Destination::Origin(_));
+    let is_ignored = |name: &[u8]| {
+        name.eq_ignore_ascii_case(b"content-length")
+            || has_url && matches!(name, b":path" | b":authority" | b"host")
+    };
+    headers.retain(|name, _| !is_ignored(name));
     http::apply_to_request(&headers, &mut callout.head);
     callout.body = body.to_vec().into();
     host.next_token = host.next_token.wrapping_add(1);

@@ -28,6 +28,9 @@ const STREAMS_MAX: u32 = 1000;
 /// Maximum unforwarded data of one request and of all requests of a connection, in bytes.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 24 << 20;
+/// Maximum memory overhead of a connection's buffered small frames, in bytes. It allows one stream to
+/// fill its window with the smallest gRPC messages.
+const SMALL_FRAME_BYTES_MAX: usize = 64 << 20;
 
 pub(in crate::http) async fn serve(caller: Rc<Caller>, socket: Socket) -> CloseReason {
     let idle_timeout = caller.listener.idle_timeout;
@@ -36,6 +39,7 @@ pub(in crate::http) async fn serve(caller: Rc<Caller>, socket: Socket) -> CloseR
         .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
+        .data_frame_budget(SMALL_FRAME_BYTES_MAX)
         .enable_connect_protocol()
         .handshake::<_, Bytes>(socket);
     let mut connection = match timeout(idle_timeout, handshake).await {

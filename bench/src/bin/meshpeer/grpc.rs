@@ -1,0 +1,140 @@
+//! Unary gRPC calls with 1 KiB in each direction: an upstream and a closed-loop load generator.
+
+use std::cell::RefCell;
+use std::error::Error;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::client::SendRequest;
+use hyper::{HeaderMap, Request, Response};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::{LocalSet, spawn_local};
+use tokio::time::{Instant, sleep};
+
+use crate::tally::Tally;
+
+type Outcome = Result<(), Box<dyn Error>>;
+
+const WINDOW: u32 = 16 << 20;
+
+fn message() -> Bytes {
+    static MESSAGE: [u8; 1029] = {
+        let mut message = [b'x'; 1029];
+        (message[0], message[1], message[2], message[3], message[4]) = (0, 0, 0, 4, 0);
+        message
+    };
+    Bytes::from_static(&MESSAGE)
+}
+
+fn run(work: impl Future<Output = Outcome>) -> Result<(), String> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let runtime = runtime.map_err(|error| error.to_string())?;
+    LocalSet::new()
+        .block_on(&runtime, work)
+        .map_err(|error| error.to_string())
+}
+
+async fn discard(body: &mut h2::RecvStream) -> Outcome {
+    while let Some(data) = body.data().await {
+        body.flow_control().release_capacity(data?.len())?;
+    }
+    Ok(())
+}
+
+pub(crate) fn serve(addr: &str) -> Result<(), String> {
+    run(async {
+        let listener = TcpListener::bind(addr).await?;
+        loop {
+            spawn_local(respond(listener.accept().await?.0));
+        }
+    })
+}
+
+async fn respond(stream: TcpStream) -> Outcome {
+    stream.set_nodelay(true)?;
+    let mut connection = h2::server::Builder::new()
+        .initial_connection_window_size(WINDOW)
+        .handshake(stream)
+        .await?;
+    while let Some(accepted) = connection.accept().await {
+        let (mut request, mut respond) = accepted?;
+        spawn_local(async move {
+            discard(request.body_mut()).await?;
+            let mut body = respond.send_response(
+                Response::builder()
+                    .header("content-type", "application/grpc")
+                    .body(())?,
+                false,
+            )?;
+            body.send_data(message(), false)?;
+            body.send_trailers(HeaderMap::from_iter([("grpc-status".parse()?, 0.into())]))?;
+            Outcome::Ok(())
+        });
+    }
+    Ok(())
+}
+
+pub(crate) fn load(
+    addr: &str,
+    connections: usize,
+    in_flight: usize,
+    seconds: u64,
+    pid: u32,
+) -> Result<(), String> {
+    run(async {
+        let tally = Rc::new(RefCell::new(Tally::start(pid)?));
+        for _ in 0..connections {
+            let stream = TcpStream::connect(addr).await?;
+            stream.set_nodelay(true)?;
+            let (sender, connection) = h2::client::Builder::new()
+                .initial_connection_window_size(WINDOW)
+                .handshake(stream)
+                .await?;
+            spawn_local(connection);
+            for _ in 0..in_flight {
+                let (sender, tally) = (sender.clone(), tally.clone());
+                spawn_local(async move {
+                    loop {
+                        let began = Instant::now();
+                        if call(sender.clone()).await.is_ok() {
+                            tally.borrow_mut().success(began.elapsed());
+                        } else {
+                            tally.borrow_mut().errors += 1;
+                            sleep(Duration::from_millis(10)).await;
+                        }
+                    }
+                });
+            }
+        }
+        sleep(Duration::from_secs(1)).await;
+        tally.replace(Tally::start(pid)?);
+        sleep(Duration::from_secs(seconds)).await;
+        Ok(tally.borrow().print(message().len())?)
+    })
+}
+
+async fn call(sender: SendRequest<Bytes>) -> Outcome {
+    let request = Request::post("http://bench/x.Echo/one")
+        .header("content-type", "application/grpc")
+        .header("te", "trailers");
+    let (response, mut body) = sender
+        .ready()
+        .await?
+        .send_request(request.header("user-agent", "meshpeer").body(())?, false)?;
+    body.send_data(message(), true)?;
+    let mut body = response.await?.into_body();
+    discard(&mut body).await?;
+    let is_ok = body.trailers().await?.is_some_and(|trailers| {
+        trailers
+            .get("grpc-status")
+            .is_some_and(|status| status == "0")
+    });
+    if is_ok {
+        Ok(())
+    } else {
+        Err("the call failed".into())
+    }
+}

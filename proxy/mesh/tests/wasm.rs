@@ -1,0 +1,204 @@
+//! WebAssembly filters, with the module in `wasm.wat`. `interop/mosn/wasm_filters.py` tests modules
+//! that are built with the `proxy-wasm` crate.
+
+use diwan_dubbo::RequestBody;
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+
+use crate::support::{Peer, answer, host, request};
+use crate::web::*;
+
+const MODULE: &str = include_str!("wasm.wat");
+
+fn file(bytes: &[u8]) -> NamedTempFile {
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(&file, bytes).unwrap();
+    file
+}
+
+fn module(text: &str) -> NamedTempFile {
+    file(&wat::parse_str(text).unwrap())
+}
+
+fn filters(module: &NamedTempFile) -> Value {
+    json!([{ "type": "proxywasm", "config": { "vm_config": { "path": module.path(), "fuel": 100_000, "memory_mib": 1 } } }])
+}
+
+fn behind(host: &Scripted, module: &NamedTempFile) -> Value {
+    json!({ "clusters": [cluster("app", &[host.addr])], "filters": filters(module), "proxy": { "upstream_protocol": "Http2" } })
+}
+
+#[tokio::test]
+async fn a_filter_changes_pauses_and_responds_to_requests() {
+    let module = module(MODULE);
+    let web = Web::with_filters(filters(&module)).await;
+    let reply = web.get("/", &[("do", "pause")]).await;
+    assert_eq!(
+        (&reply.json()["n"], reply.headers["n"].to_str().unwrap()),
+        (&json!("V"), "11V")
+    );
+    let long = "x".repeat(300_000);
+    assert_eq!(
+        send(web.addr, "PUT", "/", &[], &long).await.json()["body"],
+        format!("V{long}")
+    );
+    assert_eq!(
+        send(web.addr, "PUT", "/", &[], &"x".repeat(9 << 20))
+            .await
+            .status,
+        413
+    );
+    let reply = web.get("/", &[("do", "send")]).await;
+    assert_eq!((reply.status, reply.text()), (403, "requests".to_owned()));
+    web.expect_metric(&format!("wasm_requests{{plugin={:?}", module.path()), 4)
+        .await;
+}
+
+#[tokio::test]
+async fn a_failing_filter_fails_only_its_own_request() {
+    let (module, mut host) = (module(MODULE), Scripted::start(10).await);
+    let web = Web::start(&behind(&host, &module));
+    let mut in_flight = Vec::new();
+    for (action, message) in [
+        ("trap", "unreachable"),
+        ("loop", "fuel"),
+        ("grow", "memory limit"),
+    ] {
+        in_flight.push((
+            tokio::spawn(send(web.addr, "GET", "/", &[], "")),
+            host.next().await,
+        ));
+        let reply = web.get("/", &[("do", action)]).await;
+        assert!(
+            reply.status == 500 && reply.text().contains(message),
+            "{}",
+            reply.text()
+        );
+    }
+    // The instance that reached its memory limit is replaced for new requests.
+    in_flight.push((
+        tokio::spawn(send(web.addr, "GET", "/", &[], "")),
+        host.next().await,
+    ));
+    // The counts in memory and in the global include no failed request.
+    for ((reply, accepted), expected) in in_flight.into_iter().zip(["33V", "33V", "33V", "11V"]) {
+        accepted.finish(200);
+        assert_eq!(reply.await.unwrap().headers["n"], expected);
+    }
+    web.expect_metric("downstream_wasm_failed_total", 3).await;
+    // Undoing a callback does not repeat the effects of earlier ones.
+    web.expect_metric(&format!("wasm_requests{{plugin={:?}", module.path()), 7)
+        .await;
+}
+
+#[tokio::test]
+async fn a_reload_replaces_the_module_for_new_requests_only() {
+    let (module, mut host) = (module(MODULE), Scripted::start(10).await);
+    let web = Web::start(&behind(&host, &module));
+    let mut connection = connect_h2(web.addr).await;
+    let mut start = || {
+        connection
+            .send_request(hyper::Request::get("http://a/").body(()).unwrap(), true)
+            .unwrap()
+            .0
+    };
+    let (before, held) = (start(), host.next().await);
+    std::fs::write(&module, b"broken").unwrap();
+    assert!(web.mesh.reload().is_err());
+    std::fs::write(
+        &module,
+        wat::parse_str(MODULE.replace("\"V\"", "\"W\"")).unwrap(),
+    )
+    .unwrap();
+    web.reload(&behind(&host, &module));
+    // The worker switches to the new configuration asynchronously.
+    let after = loop {
+        let response = start();
+        host.next().await.finish(200);
+        let version = soon(response).await.unwrap().headers()["n"].clone();
+        if !version.as_bytes().ends_with(b"V") {
+            break version;
+        }
+    };
+    held.finish(200);
+    assert_eq!(after, "11W");
+    assert!(
+        soon(before).await.unwrap().headers()["n"]
+            .as_bytes()
+            .ends_with(b"V")
+    );
+}
+
+#[tokio::test]
+async fn a_filter_sees_and_changes_the_attachments_of_dubbo() {
+    let (module, (listener, addr)) = (module(MODULE), host().await);
+    let web =
+        Web::start(&json!({ "clusters": [cluster("app", &[addr])], "filters": filters(&module) }));
+    let mut consumer = Peer::connect(web.addr).await;
+    consumer.send(&request(1, b"argument")).await;
+    let mut provider = Peer::new(soon(listener.accept()).await.unwrap().0);
+    let (_, id, body) = provider.receive().await.unwrap();
+    assert_eq!(
+        RequestBody::new(2, &body).attachment("n").unwrap().unwrap(),
+        "V"
+    );
+    provider
+        .send(&answer(id, b"\x94\x02okH\x01a\x91\x01b\x01cZ"))
+        .await;
+    assert_eq!(
+        consumer.receive().await.unwrap().2,
+        b"\x94\x02okH\x01a\x91\x01b\x01c\x01n\x0311VZ"
+    );
+
+    let mut rejected = request(2, b"");
+    rejected.splice(rejected.len() - 1.., *b"\x02do\x01sZ");
+    rejected[15] += 5;
+    consumer.send(&rejected).await;
+    assert_eq!(consumer.failure().await, (2, 80, "403|requests".to_owned()));
+}
+
+#[test]
+fn invalid_modules_are_named_before_the_start() {
+    let valid = wat::parse_str(MODULE).unwrap();
+    let changed = |from: &str, to: &str| module(&MODULE.replace(from, to));
+    for (module, message) in [
+        (file(MODULE.as_bytes()), "not a binary WebAssembly module"),
+        (file(&valid[..valid.len() / 2]), "truncated"),
+        (
+            changed("(i32.const 1024)", "(i64.const 0)"),
+            "invalid module",
+        ),
+        (
+            changed("proxy_abi_version_0_2_1", "other"),
+            "not a proxy-wasm module",
+        ),
+        (
+            changed("proxy_define_metric", "system"),
+            "imports env.system",
+        ),
+        (
+            changed("(export \"memory\") 1", "(export \"memory\") 100"),
+            "does not start",
+        ),
+        (
+            changed("(i32.eqz (local.get $bytes))", "(i32.const 0)"),
+            "proxy_on_configure: it returned false",
+        ),
+        (
+            changed(
+                "(i32.eqz (local.get $bytes))",
+                "(loop $forever (br $forever)) (i32.const 1)",
+            ),
+            "used up its fuel",
+        ),
+    ] {
+        let errors = check(&json!({ "filters": filters(&module) })).unwrap_err();
+        assert!(errors.contains(message), "{errors}");
+    }
+    let module = changed("proxy_define_metric", "proxy_grpc_call");
+    let warnings = check(&json!({ "filters": filters(&module) })).unwrap();
+    assert!(
+        warnings.contains("proxy_grpc_call, which is not supported"),
+        "{warnings}"
+    );
+}

@@ -1,0 +1,342 @@
+//! Support for tests of HTTP listeners: a proxy from JSON, hosts and clients.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use diwan_mesh::{Diagnostic, Mesh};
+use h2::server::SendResponse;
+use h2::{RecvStream, SendStream};
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper::{HeaderMap, Request, Response};
+use hyper_util::rt::TokioIo;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::time::{sleep, timeout};
+
+use crate::support::{free_port, host};
+
+/// Fails a test that would otherwise hang.
+pub async fn soon<T>(future: impl Future<Output = T>) -> T {
+    timeout(Duration::from_secs(60), future)
+        .await
+        .expect("no progress within 60 s")
+}
+
+pub fn cluster(name: &str, hosts: &[SocketAddr]) -> Value {
+    json!({ "name": name, "hosts": hosts.iter().map(|host| json!({ "address": host.to_string() })).collect::<Vec<_>>() })
+}
+
+/// A proxy with one worker and one listener for all protocols. The parts that `setup` may have are
+/// `clusters`, `filters`, `routes`, `virtual_hosts`, `proxy`, `network_filter` and `tracing`.
+pub struct Web {
+    pub addr: SocketAddr,
+    admin: SocketAddr,
+    pub mesh: Mesh,
+    folder: TempDir,
+}
+
+fn write_configuration(
+    folder: &TempDir,
+    setup: &Value,
+    addr: SocketAddr,
+    admin: SocketAddr,
+) -> String {
+    let or = |key: &str, default: Value| setup.get(key).cloned().unwrap_or(default);
+    let routes = or("routes", json!([{ "route": { "cluster_name": "app" } }]));
+    let mut proxy = or("proxy", json!({}));
+    (proxy["downstream_protocol"], proxy["router_config_name"]) = ("Auto".into(), "r".into());
+    let chain: Vec<_> = [json!({ "type": "proxy", "config": proxy })]
+        .into_iter()
+        .chain(setup.get("network_filter").cloned())
+        .collect();
+    let configuration = json!({
+        "servers": [{
+            "processor": 1,
+            "routers": [{ "router_config_name": "r", "virtual_hosts": or("virtual_hosts", json!([{ "domains": ["*"], "routers": routes }])) }],
+            "listeners": [{ "name": "l", "address": addr.to_string(), "bind_port": true, "filter_chains": [{ "filters": chain }], "stream_filters": setup["filters"] }],
+        }],
+        "cluster_manager": { "clusters": or("clusters", json!([{ "name": "app" }])) },
+        "admin": { "address": { "socket_address": { "port_value": admin.port() } } },
+        "tracing": setup["tracing"],
+    });
+    let file = folder.path().join("mosn.json");
+    std::fs::write(&file, configuration.to_string()).unwrap();
+    file.to_str().unwrap().to_owned()
+}
+
+/// Returns the messages of `diwan mesh check`, as an error if one is fatal.
+pub fn check(setup: &Value) -> Result<String, String> {
+    let (folder, addr) = (tempfile::tempdir().unwrap(), ([127, 0, 0, 1], 1).into());
+    let join = |all: Vec<Diagnostic>| all.iter().map(|one| format!("{one}\n")).collect();
+    diwan_mesh::check(&write_configuration(&folder, setup, addr, addr))
+        .map(join)
+        .map_err(join)
+}
+
+impl Web {
+    pub fn start(setup: &Value) -> Self {
+        let [addr, admin] = [free_port(), free_port()].map(|port| ([127, 0, 0, 1], port).into());
+        let folder = tempfile::tempdir().unwrap();
+        let (mesh, warnings) =
+            Mesh::start(&write_configuration(&folder, setup, addr, admin)).unwrap();
+        assert_eq!(warnings, []);
+        Self {
+            addr,
+            admin,
+            mesh,
+            folder,
+        }
+    }
+
+    /// Starts a proxy with these filters in front of an [`app`].
+    pub async fn with_filters(filters: Value) -> Self {
+        Self::start(&json!({ "clusters": [cluster("app", &[app().await])], "filters": filters }))
+    }
+
+    pub fn reload(&self, setup: &Value) {
+        write_configuration(&self.folder, setup, self.addr, self.admin);
+        assert_eq!(self.mesh.reload().unwrap(), []);
+    }
+
+    pub async fn get(&self, target: &str, headers: &[(&str, &str)]) -> Reply {
+        send(self.addr, "GET", target, headers, "").await
+    }
+
+    pub async fn admin(&self, path: &str) -> String {
+        send(self.admin, "GET", path, &[], "").await.text()
+    }
+
+    /// Waits until the first sample whose line starts with `series` has this value.
+    pub async fn expect_metric(&self, series: &str, value: u64) {
+        let mut line = None;
+        for _ in 0..3000 {
+            line = self
+                .admin("/metrics")
+                .await
+                .lines()
+                .find(|line| line.starts_with(series))
+                .map(str::to_owned);
+            if line
+                .as_ref()
+                .is_some_and(|line| line.ends_with(&format!(" {value}")))
+            {
+                return;
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+        panic!("{series} is not {value}: {line:?}");
+    }
+}
+
+pub struct Reply {
+    pub status: u16,
+    pub headers: HeaderMap,
+    pub body: Bytes,
+}
+
+impl Reply {
+    pub fn text(&self) -> String {
+        String::from_utf8_lossy(&self.body).into_owned()
+    }
+
+    pub fn json(&self) -> Value {
+        serde_json::from_slice(&self.body)
+            .unwrap_or_else(|_| panic!("{} {}", self.status, self.text()))
+    }
+}
+
+/// Sends an HTTP/1 request on a new connection.
+pub async fn send(
+    addr: SocketAddr,
+    method: &str,
+    target: &str,
+    headers: &[(&str, &str)],
+    body: &str,
+) -> Reply {
+    let stream = TokioIo::new(TcpStream::connect(addr).await.unwrap());
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
+    tokio::spawn(connection);
+    let default_host =
+        (!headers.iter().any(|(name, _)| *name == "host")).then_some(&("host", "test"));
+    let request = Request::builder().method(method).uri(target);
+    let request = headers
+        .iter()
+        .chain(default_host)
+        .fold(request, |request, (name, value)| {
+            request.header(*name, *value)
+        });
+    let response = soon(
+        sender.send_request(
+            request
+                .body(Full::new(Bytes::from(body.to_owned())))
+                .unwrap(),
+        ),
+    )
+    .await;
+    let (parts, body) = response.unwrap().into_parts();
+    Reply {
+        status: parts.status.as_u16(),
+        headers: parts.headers,
+        body: soon(body.collect()).await.unwrap().to_bytes(),
+    }
+}
+
+/// Starts an HTTP/1 host.
+pub async fn serve(
+    respond: impl Fn(Request<Bytes>) -> Response<String> + Clone + Send + Sync + 'static,
+) -> SocketAddr {
+    let (listener, addr) = host().await;
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let respond = respond.clone();
+            let service = service_fn(move |request: Request<Incoming>| {
+                let respond = respond.clone();
+                async move {
+                    let (parts, body) = request.into_parts();
+                    let body = body
+                        .collect()
+                        .await
+                        .map(|body| body.to_bytes())
+                        .unwrap_or_default();
+                    Ok::<_, Infallible>(respond(Request::from_parts(parts, body)))
+                }
+            });
+            tokio::spawn(
+                hyper::server::conn::http1::Builder::new()
+                    .max_headers(1000)
+                    .serve_connection(TokioIo::new(stream), service),
+            );
+        }
+    });
+    addr
+}
+
+/// Starts a host that describes each request in JSON. Repeated headers are joined with `|`.
+pub async fn app() -> SocketAddr {
+    serve(|request| {
+        let mut seen = json!({ "method": request.method().as_str(), "target": request.uri().to_string(), "body": String::from_utf8_lossy(request.body()) });
+        for name in request.headers().keys() {
+            let values: Vec<_> = request.headers().get_all(name).iter().map(|value| value.to_str().unwrap()).collect();
+            seen[name.as_str()] = values.join("|").into();
+        }
+        let response = Response::builder().header("content-type", "application/json; charset=utf-8").header("set-cookie", "a=1");
+        response.body(seen.to_string()).unwrap()
+    })
+    .await
+}
+
+/// Reads until the received text ends with `end`.
+pub async fn read_until(stream: &mut TcpStream, end: &str) -> String {
+    let mut bytes = Vec::new();
+    while !bytes.ends_with(end.as_bytes()) {
+        bytes.push(
+            soon(stream.read_u8())
+                .await
+                .unwrap_or_else(|_| panic!("closed after {:?}", String::from_utf8_lossy(&bytes))),
+        );
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// A stream that an HTTP/2 host has accepted, with the number of its connection.
+pub struct Accepted {
+    pub request: Request<RecvStream>,
+    pub respond: SendResponse<Bytes>,
+    pub connection: usize,
+}
+
+impl Accepted {
+    pub fn begin_grpc(&mut self) -> SendStream<Bytes> {
+        self.respond
+            .send_response(
+                Response::builder()
+                    .header("content-type", "application/grpc")
+                    .body(())
+                    .unwrap(),
+                false,
+            )
+            .unwrap()
+    }
+
+    pub fn finish(mut self, status: u16) {
+        self.respond
+            .send_response(Response::builder().status(status).body(()).unwrap(), true)
+            .unwrap();
+    }
+}
+
+/// An HTTP/2 host whose streams the test handles itself.
+pub struct Scripted {
+    pub addr: SocketAddr,
+    streams: UnboundedReceiver<Accepted>,
+}
+
+impl Scripted {
+    pub async fn start(streams_max: u32) -> Self {
+        let ((listener, addr), (accepted, streams)) = (host().await, unbounded_channel());
+        tokio::spawn(async move {
+            for connection in 0.. {
+                let (stream, accepted) = (listener.accept().await.unwrap().0, accepted.clone());
+                stream.set_nodelay(true).unwrap();
+                tokio::spawn(async move {
+                    let mut server = h2::server::Builder::new()
+                        .max_concurrent_streams(streams_max)
+                        .handshake(stream)
+                        .await
+                        .unwrap();
+                    while let Some(Ok((request, respond))) = server.accept().await {
+                        let _ = accepted.send(Accepted {
+                            request,
+                            respond,
+                            connection,
+                        });
+                    }
+                });
+            }
+        });
+        Self { addr, streams }
+    }
+
+    pub async fn next(&mut self) -> Accepted {
+        soon(self.streams.recv()).await.unwrap()
+    }
+}
+
+pub async fn connect_h2(addr: SocketAddr) -> h2::client::SendRequest<Bytes> {
+    let stream = TcpStream::connect(addr).await.unwrap();
+    stream.set_nodelay(true).unwrap();
+    let (sender, connection) = h2::client::handshake(stream).await.unwrap();
+    tokio::spawn(connection);
+    sender
+}
+
+/// Starts a gRPC call on a new connection.
+pub async fn call(addr: SocketAddr) -> (h2::client::ResponseFuture, SendStream<Bytes>) {
+    let request = Request::post("http://test/x.Y/z")
+        .header("content-type", "application/grpc")
+        .header("te", "trailers");
+    connect_h2(addr)
+        .await
+        .send_request(request.body(()).unwrap(), false)
+        .unwrap()
+}
+
+/// Reads at least `count` bytes, or less if the stream ends.
+pub async fn take(stream: &mut RecvStream, count: usize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    while bytes.len() < count
+        && let Some(data) = soon(stream.data()).await
+    {
+        let data = data.unwrap();
+        stream.flow_control().release_capacity(data.len()).unwrap();
+        bytes.extend_from_slice(&data);
+    }
+    bytes
+}
