@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
 use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
@@ -50,6 +51,8 @@ pub(crate) struct Inner {
     /// Dedicated thread for the admin API, so that it never delays proxied requests.
     admin: Workers,
     state: Mutex<State>,
+    /// Number of reloads that were rejected.
+    pub(crate) reloads_failed: AtomicU64,
     /// Set when another process has replaced this one.
     replaced: watch::Sender<bool>,
     /// Log level, as set through the admin API.
@@ -139,6 +142,7 @@ impl Mesh {
             workers,
             admin: Workers::start("diwan-admin", Some(1)).map_err(fail)?,
             state: Mutex::new(state),
+            reloads_failed: AtomicU64::new(0),
             replaced: watch::Sender::new(false),
             log: watch::Sender::new(LogLevel {
                 level: "WARN",
@@ -257,8 +261,9 @@ impl Inner {
 
     pub(crate) fn reload(self: &Arc<Self>) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
         let before = self.snapshot();
-        let (snapshot, problems) = load(&self.file, Some(&before))?;
-        self.take_over(Arc::new(snapshot))?;
+        let count = |_: &Vec<Diagnostic>| _ = self.reloads_failed.fetch_add(1, Relaxed);
+        let (snapshot, problems) = load(&self.file, Some(&before)).inspect_err(count)?;
+        self.take_over(Arc::new(snapshot)).inspect_err(count)?;
         tracing::info!(file = %self.file, "configuration reloaded");
         Ok(problems)
     }

@@ -373,6 +373,7 @@ async fn json_that_does_not_fit_the_method_reaches_no_host() {
         ("POST /pay", &deep, 400, "invalid JSON"),
         ("POST /pay", "[1]", 400, "takes 2 arguments"),
         ("POST /pay", r#"["x", 1]"#, 400, "argument 1"),
+        ("POST /pay", "[[1], 1]", 400, "expected a long"),
         ("POST /pay", r#"{"note": 1}"#, 400, "argument 1"),
         (
             "POST /pay",

@@ -105,6 +105,7 @@ async fn a_reload_replaces_the_module_for_new_requests_only() {
     let (before, held) = (start(), host.next().await);
     std::fs::write(&module, b"broken").unwrap();
     assert!(web.mesh.reload().is_err());
+    web.expect_metric("config_reload_failed_total", 1).await;
     std::fs::write(
         &module,
         wat::parse_str(MODULE.replace("\"V\"", "\"W\"")).unwrap(),

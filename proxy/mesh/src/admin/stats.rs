@@ -244,6 +244,12 @@ pub(super) fn prometheus(mesh: &Inner) -> String {
         "Spans that did not reach the Zipkin collector.",
         zipkin::DROPPED.load(Relaxed),
     );
+    extensions.one(
+        "config_reload_failed_total",
+        "counter",
+        "Reloads that were rejected.",
+        mesh.reloads_failed.load(Relaxed),
+    );
     wasm::write_metrics(&mut extensions);
     page + &extensions.0 + &Meter::global().text(Format::Text, &[])
 }

@@ -1,7 +1,7 @@
 //! Sends a request to the hosts of a cluster until one of them responds.
 
 use std::borrow::Cow;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -139,15 +139,20 @@ impl<'a> Attempts<'a> {
             let at_host = |failure: Failure, attempt: &Attempt| {
                 failure.within(format_args!("host {}", attempt.host.address))
             };
-            let result = match self
+            let link = self
                 .in_time(
                     began,
-                    Link::open(self.worker, self.cluster, &attempt.host, self.version),
+                    pin!(Link::open(
+                        self.worker,
+                        self.cluster,
+                        &attempt.host,
+                        self.version
+                    )),
                 )
-                .await
-            {
+                .await;
+            let result = match link {
                 Ok(Ok(link)) => self
-                    .in_time(began, link.send(&head_for(&attempt.host), body))
+                    .in_time(began, pin!(link.send(&head_for(&attempt.host), body)))
                     .await
                     .flatten(),
                 Ok(Err(ConnectError::Failed(problem))) => {
@@ -308,7 +313,7 @@ impl<'a> Attempts<'a> {
     async fn in_time<T>(
         &self,
         began: Instant,
-        step: impl Future<Output = T>,
+        mut step: Pin<&mut impl Future<Output = T>>,
     ) -> Result<T, RequestError> {
         let own = self
             .retry
@@ -321,7 +326,6 @@ impl<'a> Attempts<'a> {
                 .map(|timeout| (self.deadline(timeout), timeout.1))
                 .min()
         };
-        let mut step = pin!(step);
         while let Some((deadline, timeout)) = earliest() {
             match timeout_at(deadline, step.as_mut()).await {
                 Ok(output) => return Ok(output),

@@ -99,17 +99,17 @@ pub(super) fn wait_permit(cluster: &Arc<Cluster>) -> Result<Permit, ConnectError
         .ok_or(ConnectError::Full("pending requests"))
 }
 
-/// Connects to a host. With TLS, `alpn` is the protocol to offer.
+/// Connects to a host. With TLS, `alpn` replaces the configured protocols unless it is empty.
 pub(super) async fn dial(
     cluster: &Arc<Cluster>,
     host: &Arc<Host>,
-    alpn: &[u8],
+    alpn: &[&[u8]],
 ) -> Result<(Socket, OpenConnection), ConnectError> {
     let permit = cluster
         .take(Resource::Connections)
         .ok_or(ConnectError::Full("connections"))?;
     let socket = host
-        .connect(cluster, &[alpn])
+        .connect(cluster, alpn)
         .await
         .map_err(|reason| ConnectError::Failed(reason.to_string()))?;
     socket.set_keepalive(KEEPALIVE);

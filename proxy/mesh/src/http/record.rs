@@ -223,7 +223,7 @@ impl Drop for Record {
     }
 }
 
-/// A response body on its way to the caller. The record is reported before the end is sent, so a
+/// A response body that is being sent to the caller. The record is reported before the end is sent, so a
 /// caller that has its response sees the updated limits and metrics.
 pub(super) struct Delivery<'a> {
     body: Body,

@@ -14,7 +14,7 @@ use crate::filter::{Extension, Mirroring, Progress, Verdict};
 use crate::route::Router;
 use crate::wasm::{Side, Stream};
 
-/// A request on its way through the filters.
+/// A request that is passing through the filters.
 pub(super) struct Filtered {
     caller: Rc<Caller>,
     call: Call,

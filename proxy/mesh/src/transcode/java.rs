@@ -124,10 +124,9 @@ impl Gateway {
             .zip(&method.parameter_types)
             .enumerate()
             .map(|(index, (json, class))| {
-                // A primitive type has no null, and a server would silently use 0 instead.
-                if json.is_null() && !class.contains(['.', '[']) {
+                if !has_shape_of(json, class) {
                     return Err(invalid(format!(
-                        "argument {}: a {class} is required",
+                        "argument {}: expected a {class}",
                         index + 1
                     )));
                 }
@@ -213,6 +212,32 @@ impl Gateway {
                 json_response(status, &json!({ "message": message.lines().next() }))
             }
         })
+    }
+}
+
+/// Returns false for a container in place of a simple value, and for null in place of a primitive,
+/// for which a server would silently use 0.
+fn has_shape_of(json: &Json, class: &str) -> bool {
+    const BOXED: [&str; 9] = [
+        "String",
+        "Long",
+        "Integer",
+        "Short",
+        "Byte",
+        "Double",
+        "Float",
+        "Boolean",
+        "Character",
+    ];
+    let is_primitive = !class.contains(['.', '[']);
+    let is_simple = is_primitive
+        || class
+            .strip_prefix("java.lang.")
+            .is_some_and(|name| BOXED.contains(&name));
+    match json {
+        Json::Null => !is_primitive,
+        Json::Array(_) | Json::Object(_) => !is_simple,
+        _ => true,
     }
 }
 

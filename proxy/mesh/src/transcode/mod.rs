@@ -30,7 +30,10 @@ const JSON: &str = "application/json";
 
 /// The transcoders of a filter. The first whose header condition holds applies.
 #[derive(Debug)]
-pub(crate) struct Rules(Vec<(Option<(String, String)>, Arc<Transcoder>)>);
+pub(crate) struct Rules(Vec<(Option<Header>, Arc<Transcoder>)>);
+
+/// The name and the value of a header.
+type Header = (String, String);
 
 #[derive(Debug)]
 pub(crate) enum Transcoder {
@@ -111,9 +114,7 @@ impl Filter for Rules {
     }
 
     fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
-        let holds = |(name, value): &(String, String)| {
-            request.header(name).is_some_and(|own| own == *value)
-        };
+        let holds = |(name, value): &Header| request.header(name).is_some_and(|own| own == *value);
         let found = self
             .0
             .iter()

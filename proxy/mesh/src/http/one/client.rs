@@ -74,7 +74,7 @@ impl Lease {
             Some(idle) => idle,
             None => {
                 let _waiting = wait_permit(cluster)?;
-                let (socket, open) = Box::pin(dial(cluster, host, b"http/1.1")).await?;
+                let (socket, open) = Box::pin(dial(cluster, host, &[])).await?;
                 Rc::new(Connection {
                     wire: Wire::new(socket),
                     open,

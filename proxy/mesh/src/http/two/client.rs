@@ -161,8 +161,8 @@ impl Slot {
         let (mut pending, stream) = sender
             .send_request(head, has_ended)
             .map_err(|_| RequestError::Refused)?;
-        let mut transfer =
-            (!has_ended).then(|| async move { send_body(stream, &mut body, Reason::CANCEL).await });
+        let mut transfer = (!has_ended)
+            .then_some(async move { send_body(stream, &mut body, Reason::CANCEL).await });
         // The frames of a WebSocket wait until the host has accepted the handshake.
         let mut upload = match transfer.take_if(|_| !request.is_websocket) {
             Some(transfer) => Upload::start(transfer)
@@ -298,7 +298,7 @@ async fn add_connection(
         ConnectError::Failed(format!("HTTP/2 handshake: {problem}"))
     };
     let connect = async {
-        let (socket, open) = dial(&cluster, &host, b"h2").await?;
+        let (socket, open) = dial(&cluster, &host, &[b"h2"]).await?;
         let handshake = Builder::new()
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)

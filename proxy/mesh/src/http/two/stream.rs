@@ -126,7 +126,7 @@ pub(super) async fn send_body(
             continue;
         }
         stream.send_data(data, false).map_err(closed)?;
-        // The next chunk is read only when the peer's window has room. The reservation is returned
+        // The next chunk is read only when the peer's window is open. The reservation is returned
         // afterwards, so that quiet streams do not hold on to the connection's window.
         stream.reserve_capacity(1);
         while stream.capacity() == 0 {
