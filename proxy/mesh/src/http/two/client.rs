@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use base64::Engine as _;
 use bytes::Bytes;
@@ -37,6 +38,10 @@ const STREAM_WINDOW: u32 = 4 << 20;
 const STREAMS_MAX: usize = 500;
 const CONNECTION_WINDOW: u32 = STREAM_WINDOW * (STREAMS_MAX as u32 + 1);
 
+/// Time for which a connection gets no new stream after it has refused one. gRPC servers count a stream
+/// against their limit for a moment after its end, so an immediate retry would be refused again.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
+
 /// The HTTP/2 connections of a worker, by host ID.
 #[derive(Default)]
 pub(in crate::http) struct SharedConnections(
@@ -56,6 +61,8 @@ struct Connection {
     host: Arc<Host>,
     /// The time of the last sweep that found requests on the connection.
     last_busy: Cell<Instant>,
+    /// The time at which the host last refused a stream.
+    last_refusal: Cell<Option<Instant>>,
 }
 
 impl Connection {
@@ -69,12 +76,15 @@ impl Connection {
     }
 
     fn has_capacity(self: &Rc<Self>) -> bool {
-        Rc::strong_count(self)
-            <= self
-                .sender
-                .borrow()
-                .current_max_send_streams()
-                .min(STREAMS_MAX)
+        self.last_refusal
+            .get()
+            .is_none_or(|time| time.elapsed() >= REFUSAL_PAUSE)
+            && Rc::strong_count(self)
+                <= self
+                    .sender
+                    .borrow()
+                    .current_max_send_streams()
+                    .min(STREAMS_MAX)
     }
 }
 
@@ -176,7 +186,11 @@ impl Slot {
                 .poll(cx)
                 .map_err(|error| error_of(&error)),
         });
-        let (parts, stream) = received.await?.into_parts();
+        let received = received.await;
+        if matches!(received, Err(RequestError::Refused)) {
+            self.0.last_refusal.set(Some(Instant::now()));
+        }
+        let (parts, stream) = received?.into_parts();
         let mut response = Response {
             status: parts.status.as_u16(),
             headers: headers_for(&parts.headers),
@@ -321,6 +335,7 @@ async fn add_connection(
             sender: RefCell::new(sender),
             host: host.clone(),
             last_busy: Cell::new(Instant::now()),
+            last_refusal: Cell::new(None),
         };
         if !connection.is_open() {
             return Err(failed(&"the host is going away"));
