@@ -5,7 +5,7 @@ use std::future::Future;
 use std::pin::Pin;
 
 use diwan_net::ServerOptions;
-use diwan_rpc::server::{HealthCheck, Published, ServerFilter};
+use diwan_rpc::server::{HealthCheck, Published, ServerBuilder, ServerFilter};
 
 use crate::checks::{Check, CheckOptions};
 use crate::settings::Framework;
@@ -30,11 +30,8 @@ pub struct App<S = ()> {
 #[derive(Default)]
 pub(crate) struct Parts {
     pub(crate) services: Vec<Published>,
-    pub(crate) filters: Vec<
-        Box<
-            dyn FnOnce(diwan_rpc::server::ServerBuilder) -> diwan_rpc::server::ServerBuilder + Send,
-        >,
-    >,
+    /// Changes to the RPC server's builder, such as filters.
+    pub(crate) changes: Vec<Box<dyn FnOnce(ServerBuilder) -> ServerBuilder + Send>>,
     pub(crate) checks: Vec<Check>,
     pub(crate) ready: Vec<(String, Callback)>,
     pub(crate) stopped: Vec<(String, Callback)>,
@@ -80,7 +77,15 @@ impl<S> App<S> {
 
     /// Adds a filter that runs around every incoming call.
     pub fn filter(self, filter: impl ServerFilter) -> App {
-        self.with(|parts| parts.filters.push(Box::new(|server| server.filter(filter))))
+        self.with(|parts| parts.changes.push(Box::new(|server| server.filter(filter))))
+    }
+
+    /// Changes the builder of the RPC server, for example to add bindings or a registry.
+    pub fn configure(
+        self,
+        change: impl FnOnce(ServerBuilder) -> ServerBuilder + Send + 'static,
+    ) -> App {
+        self.with(|parts| parts.changes.push(Box::new(change)))
     }
 
     /// Sets the limits, threads and TLS options of the RPC server.

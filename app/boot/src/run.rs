@@ -146,7 +146,7 @@ async fn live<S, F: Future<Output = Result<App>>>(
     };
     let Parts {
         services,
-        filters,
+        changes,
         checks,
         ready,
         stopped,
@@ -169,8 +169,8 @@ async fn live<S, F: Future<Output = Result<App>>>(
     for service in services {
         builder = builder.publish(service.health(Gate(gate.clone())));
     }
-    for filter in filters {
-        builder = filter(builder);
+    for change in changes {
+        builder = change(builder);
     }
     if let Some(options) = options {
         builder = builder.options(options);

@@ -33,7 +33,7 @@ impl Limited for Polite {
 }
 
 /// Adds flow rules to those that other tests have set.
-fn add_flow(rules: &str) {
+pub fn add_flow(rules: &str) {
     static ALL: Mutex<Vec<serde_json::Value>> = Mutex::new(Vec::new());
     let mut all = ALL.lock().unwrap();
     let rules: Vec<serde_json::Value> = serde_json::from_str(rules).unwrap();

@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod bad_requests;
+mod bindings;
+mod bindings_bad_input;
 mod boot;
 #[path = "../../../core/net/tests/support/free_port.rs"]
 mod free_port;
@@ -9,4 +11,5 @@ mod governance;
 mod guard;
 mod registry;
 pub mod services;
+mod streams;
 mod support;

@@ -13,6 +13,7 @@ mod guarded;
 mod job;
 mod main_function;
 mod method;
+mod route;
 mod service;
 mod traced;
 mod transactional;
@@ -20,13 +21,16 @@ mod transactional;
 use proc_macro::TokenStream;
 use syn::{ItemFn, ItemTrait, parse_macro_input};
 
-/// Defines a SOFARPC service from a trait.
+/// Defines an RPC service from a trait.
 ///
 /// For a trait `Hello`, this generates `HelloServer<S>`, which a server publishes, and
 /// `HelloClient`.
 ///
 /// A method's Java name is its Rust name in camel case, unless `#[rpc(name = "...")]` overrides it.
 /// A return type of `Result<T, E>` declares the exception `E`.
+///
+/// A method whose only parameter or whose result is a `Streaming<T>` is a streaming method of
+/// Triple. `#[rpc(http = "GET /orders/{id}")]` gives a method its own route in the REST binding.
 ///
 /// `codecs(hessian, json, protobuf)` lists the codecs that the service supports. The default is
 /// Hessian only. The client uses the first codec in the list.

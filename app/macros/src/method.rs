@@ -1,5 +1,6 @@
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote};
+use syn::ext::IdentExt as _;
 use syn::{
     Attribute, Error, FnArg, GenericArgument, Ident, LitStr, Pat, PathArguments, Result,
     ReturnType, TraitItemFn, Type, parse_quote,
@@ -14,6 +15,12 @@ pub(crate) struct Method {
     exception: Option<Type>,
     oneway: bool,
     blocking: bool,
+    /// Whether the only argument is a stream. `arguments` then has the type of its items.
+    streams_requests: bool,
+    /// Whether the result is a stream. `value` is then the type of its items.
+    streams_responses: bool,
+    /// The HTTP method and URI template.
+    route: Option<LitStr>,
     documentation: Vec<Attribute>,
 }
 
@@ -45,7 +52,7 @@ impl Method {
                 ));
             }
         }
-        let arguments = inputs.map(argument).collect::<Result<Vec<_>>>()?;
+        let mut arguments = inputs.map(argument).collect::<Result<Vec<_>>>()?;
         let output = match &signature.output {
             ReturnType::Default => parse_quote!(()),
             ReturnType::Type(_, output) => (**output).clone(),
@@ -55,6 +62,19 @@ impl Method {
             None => (output.clone(), None),
         };
         let blocking = signature.asyncness.is_none();
+        let streams_requests = arguments
+            .iter()
+            .any(|(_, ty)| item_of(ty, "Streaming").is_some());
+        let response_item = item_of(&value, "Streaming");
+        if (streams_requests || response_item.is_some()) && (blocking || arguments.len() != 1) {
+            return Err(Error::new_spanned(
+                &signature.ident,
+                "a streaming method must be async and have exactly one parameter",
+            ));
+        }
+        for (_, ty) in &mut arguments {
+            *ty = item_of(ty, "Streaming").unwrap_or_else(|| ty.clone());
+        }
         if !blocking {
             signature.asyncness = None;
             signature.output = parse_quote!(-> impl ::core::future::Future<Output = #output> + ::core::marker::Send);
@@ -64,10 +84,13 @@ impl Method {
             java_name: camel_case(&signature.ident.to_string()),
             ident: signature.ident.clone(),
             arguments,
-            value,
+            streams_requests,
+            streams_responses: response_item.is_some(),
+            value: response_item.unwrap_or(value),
             exception,
             oneway: false,
             blocking,
+            route: None,
             documentation: Vec::new(),
         };
         let mut kept = Vec::new();
@@ -78,8 +101,12 @@ impl Method {
                         method.oneway = true;
                     } else if meta.path.is_ident("name") {
                         method.java_name = meta.value()?.parse::<LitStr>()?.value();
+                    } else if meta.path.is_ident("http") {
+                        method.route = Some(meta.value()?.parse()?);
                     } else {
-                        return Err(meta.error("expected `oneway` or `name = \"...\"`"));
+                        return Err(
+                            meta.error("expected `oneway`, `name = \"...\"` or `http = \"...\"`")
+                        );
                     }
                     Ok(())
                 })?;
@@ -98,7 +125,28 @@ impl Method {
                 "a oneway method cannot have a return type",
             ));
         }
+        if method.is_stream() && (method.oneway || method.route.is_some()) {
+            return Err(Error::new_spanned(
+                &function.sig.ident,
+                "a streaming method cannot be oneway or have an HTTP route",
+            ));
+        }
+        if let Some(route) = &method.route {
+            let names: Vec<String> = method.parameter_names().collect();
+            crate::route::check(&route.value(), &names)
+                .map_err(|problem| Error::new_spanned(route, problem))?;
+        }
         Ok(method)
+    }
+
+    fn is_stream(&self) -> bool {
+        self.streams_requests || self.streams_responses
+    }
+
+    fn parameter_names(&self) -> impl Iterator<Item = String> {
+        self.arguments
+            .iter()
+            .map(|(name, _)| name.unraw().to_string())
     }
 
     fn argument_tuple(&self) -> TokenStream {
@@ -108,14 +156,26 @@ impl Method {
 
     fn exception(&self) -> TokenStream {
         match &self.exception {
-            Some(exception) => quote!(#exception),
-            None => quote!(::diwan::rpc::NoException),
+            // The errors of a stream are only transmitted as messages.
+            Some(exception) if !self.is_stream() => quote!(#exception),
+            _ => quote!(::diwan::rpc::NoException),
         }
     }
 
     fn codecs(&self, codecs: &[Ident]) -> TokenStream {
         let (arguments, value, exception) = (self.argument_tuple(), &self.value, self.exception());
-        quote!(::diwan::rpc::codec::Codecs::<#arguments, #value, #exception>::new()#(.#codecs())*)
+        let (names, returns_text) = (self.parameter_names(), is_text(value));
+        let are_text = self.arguments.iter().map(|(_, ty)| is_text(ty));
+        let route = match &self.route {
+            Some(route) => quote!(::core::option::Option::Some(#route)),
+            None => quote!(::core::option::Option::None),
+        };
+        quote!(::diwan::rpc::codec::Codecs::<#arguments, #value, #exception>::new()#(.#codecs())*
+        .shape(::diwan::rpc::codec::Shape {
+            parameters: &[#((#names, #are_text)),*],
+            returns_text: #returns_text,
+            route: #route,
+        }))
     }
 
     fn signatures(&self, codecs: &[Ident]) -> TokenStream {
@@ -134,6 +194,9 @@ impl Method {
 
     /// Generates the method's server-side worker, which holds an `Arc` of the implementation.
     pub(crate) fn worker(&self, codecs: &[Ident]) -> TokenStream {
+        if self.is_stream() {
+            return self.stream_worker(codecs);
+        }
         let (ident, tuple, table) = (&self.ident, self.argument_tuple(), self.codecs(codecs));
         let names: Vec<_> = self.arguments.iter().map(|(name, _)| name).collect();
         let exception = self.exception();
@@ -160,6 +223,65 @@ impl Method {
             let service = ::std::sync::Arc::clone(&self.0);
             ::diwan::rpc::server::#make(#table, move |(#(#names,)*): #tuple| #body)
         })
+    }
+
+    /// Generates a worker that adapts the method to a function from a stream to a stream.
+    fn stream_worker(&self, codecs: &[Ident]) -> TokenStream {
+        let (ident, value, tuple, table) = (
+            &self.ident,
+            &self.value,
+            self.argument_tuple(),
+            self.codecs(codecs),
+        );
+        let java_type = if codecs.iter().any(|codec| codec == "hessian") {
+            quote!(<#value as ::diwan::hessian::JavaType>::java_boxed())
+        } else {
+            quote!(::core::default::Default::default())
+        };
+        let mut result = if self.streams_requests {
+            quote!(service.#ident(requests.map(|(item,)| item)).await)
+        } else {
+            quote!(service.#ident(requests.single().await?.0).await)
+        };
+        if self.exception.is_some() {
+            result = quote!(#result.map_err(::diwan::rpc::RpcError::in_stream)?);
+        }
+        if !self.streams_responses {
+            result = quote!(::diwan::rpc::Streaming::iter([#result]));
+        }
+        quote!({
+            let service = ::std::sync::Arc::clone(&self.0);
+            ::diwan::rpc::server::stream_method(#table, #java_type, move |requests: ::diwan::rpc::Streaming<#tuple>| {
+                let service = ::std::sync::Arc::clone(&service);
+                async move { ::core::result::Result::Ok(#result) }
+            })
+        })
+    }
+
+    /// Generates the signature and the body of a streaming client method.
+    fn stream_client_method(&self) -> TokenStream {
+        let (ident, value, (name, ty)) = (&self.ident, &self.value, &self.arguments[0]);
+        let (parameter, requests) = if self.streams_requests {
+            (
+                quote!(::diwan::rpc::Streaming<#ty>),
+                quote!(#name.map(|item| (item,))),
+            )
+        } else {
+            (
+                quote!(#ty),
+                quote!(::diwan::rpc::Streaming::iter([(#name,)])),
+            )
+        };
+        let (result, single) = if self.streams_responses {
+            (quote!(::diwan::rpc::Streaming<#value>), quote!())
+        } else {
+            (quote!(#value), quote!(?.single().await))
+        };
+        quote! {
+            pub async fn #ident(&self, #name: #parameter) -> ::core::result::Result<#result, ::diwan::rpc::RpcError> {
+                self.consumer.stream(&self.methods.#ident, #requests, &self.options).await #single
+            }
+        }
     }
 
     /// Generates the method's field in the client's method table.
@@ -192,6 +314,17 @@ impl Method {
         } else {
             quote!(#(#documentation)*)
         };
+        if self.is_stream() {
+            let method = self.stream_client_method();
+            return quote! {
+                #about
+                /// # Errors
+                ///
+                /// Returns the reason why the call failed. A response stream ends with it instead,
+                /// once the call has started.
+                #method
+            };
+        }
         if self.oneway {
             return quote! {
                 #about
@@ -247,23 +380,40 @@ fn argument(input: &FnArg) -> Result<(Ident, Type)> {
     ))
 }
 
-/// Returns `T` and `E` if the type is written as `Result<T, E>`.
-fn result_of(output: &Type) -> Option<(Type, Type)> {
-    let Type::Path(path) = output else {
+/// Returns the type arguments of a type that is written as `name<..>`.
+fn type_arguments(ty: &Type, name: &str) -> Option<Vec<Type>> {
+    let Type::Path(path) = ty else {
         return None;
     };
-    let last = path.path.segments.last()?;
+    let last = path
+        .path
+        .segments
+        .last()
+        .filter(|last| last.ident == name)?;
     let PathArguments::AngleBracketed(generics) = &last.arguments else {
-        return None;
+        return Some(Vec::new());
     };
-    let mut types = generics.args.iter().filter_map(|argument| match argument {
+    let types = generics.args.iter().filter_map(|argument| match argument {
         GenericArgument::Type(ty) => Some(ty.clone()),
         _ => None,
     });
-    match (last.ident == "Result", types.next(), types.next()) {
-        (true, Some(value), Some(exception)) => Some((value, exception)),
-        _ => None,
-    }
+    Some(types.collect())
+}
+
+/// Returns `T` and `E` if the type is written as `Result<T, E>`.
+fn result_of(output: &Type) -> Option<(Type, Type)> {
+    let mut types = type_arguments(output, "Result")?.into_iter();
+    types.next().zip(types.next())
+}
+
+/// Returns `T` if the type is written as `name<T>`.
+fn item_of(ty: &Type, name: &str) -> Option<Type> {
+    type_arguments(ty, name)?.into_iter().next()
+}
+
+/// Returns true for `String` and `Option<String>`.
+fn is_text(ty: &Type) -> bool {
+    type_arguments(item_of(ty, "Option").as_ref().unwrap_or(ty), "String").is_some()
 }
 
 fn camel_case(snake: &str) -> String {

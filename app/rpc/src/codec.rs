@@ -18,6 +18,30 @@ pub struct Codecs<A, T, E> {
     pub(crate) protobuf: Option<ContentCodec<A, T>>,
     /// The codec that was added first, which consumers use by default.
     pub(crate) first: u8,
+    pub(crate) shape: Shape,
+}
+
+/// The facts about a method's declaration that HTTP needs. `#[diwan::service]` generates them.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Shape {
+    /// The name of each parameter, and whether it is a string.
+    pub parameters: &'static [(&'static str, bool)],
+    /// Whether the method returns a string.
+    pub returns_text: bool,
+    /// The HTTP method and URI template, such as `GET /orders/{id}`.
+    pub route: Option<&'static str>,
+}
+
+/// The properties of a method that a binding needs to select an encoding.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MethodInfo {
+    pub(crate) shape: Shape,
+    pub(crate) has_hessian: bool,
+    pub(crate) has_json: bool,
+    pub(crate) has_protobuf: bool,
+    pub(crate) is_stream: bool,
 }
 
 #[derive(Debug)]
@@ -47,6 +71,23 @@ impl<A, T, E> Codecs<A, T, E> {
             json: None,
             protobuf: None,
             first: 0,
+            shape: Shape::default(),
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn shape(mut self, shape: Shape) -> Self {
+        self.shape = shape;
+        self
+    }
+
+    pub(crate) fn info(&self) -> MethodInfo {
+        MethodInfo {
+            shape: self.shape,
+            has_hessian: self.hessian.is_some(),
+            has_json: self.json.is_some(),
+            has_protobuf: self.protobuf.is_some(),
+            is_stream: false,
         }
     }
 

@@ -1,6 +1,7 @@
 use std::cell::RefCell;
 use std::mem;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
 use diwan_bolt::HeaderMap;
 use diwan_sofarpc::names;
@@ -19,6 +20,8 @@ pub struct Context {
     /// The raw request header. The inline capacity fits a typical Java client's header, which
     /// avoids an allocation.
     header: SmallVec<[u8; 512]>,
+    /// Whether the header holds Dubbo's attachments or HTTP headers instead of Bolt's entries.
+    has_attachments: bool,
     came: Option<Instant>,
     deadline: Option<Instant>,
     /// Entries for the response header.
@@ -29,8 +32,29 @@ pub struct Context {
 
 impl Context {
     pub(crate) fn new(header: &[u8], came: Instant, deadline: Option<Instant>) -> Arc<Self> {
+        Self::create(header, false, came, deadline)
+    }
+
+    /// Creates the context of a request in a binding other than Bolt.
+    pub(crate) fn of_attachments(
+        header: &[u8],
+        came: Instant,
+        timeout: Option<Duration>,
+    ) -> Arc<Self> {
+        let deadline = timeout.and_then(|timeout| came.checked_add(timeout));
+        Self::create(header, true, came, deadline)
+    }
+
+    #[inline]
+    fn create(
+        header: &[u8],
+        has_attachments: bool,
+        came: Instant,
+        deadline: Option<Instant>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             header: SmallVec::from_slice(header),
+            has_attachments,
             came: Some(came),
             deadline,
             answered: Mutex::default(),
@@ -81,20 +105,45 @@ impl Context {
                 self.came
                     .map_or(0, |came| diwan_call::at_ns(came.into_std()))
             };
-            SpanContext::of_request_entries(entries, came).shared()
+            let attached = self.attached_trace();
+            attached
+                .unwrap_or_else(|| SpanContext::of_request_entries(entries, came))
+                .shared()
         })
     }
 
-    /// Returns the value of a request header entry.
+    /// Returns the trace context in the attachments of a binding other than Bolt.
+    pub(crate) fn attached_trace(&self) -> Option<SpanContext> {
+        if !self.has_attachments {
+            return None;
+        }
+        let entries: Vec<_> = HeaderMap::new(&self.header)
+            .raw()
+            .map_while(Result::ok)
+            .collect();
+        SpanContext::from_dubbo(|key| self.entry(key))
+            .or_else(|| SpanContext::from_any_entries(entries.iter().copied()))
+    }
+
+    /// Returns the value of a Bolt header entry, a Dubbo attachment or an HTTP header. The case of
+    /// the key matters only with Bolt.
     pub fn entry(&self, key: &str) -> Option<&str> {
-        HeaderMap::new(&self.header).get(key)
+        let header = HeaderMap::new(&self.header);
+        if !self.has_attachments {
+            return header.get(key);
+        }
+        let entries = header.iter().map_while(Result::ok);
+        let last = entries
+            .filter(|(name, _)| name.eq_ignore_ascii_case(key))
+            .last();
+        last.map(|(_, value)| value)
     }
 
     /// Returns the name of the calling application, if the request includes it. Java clients send
     /// it as `app` (`sofastack/sofa-rpc:core/api/.../RemotingConstants.java`), and other clients in
     /// SOFATracer's entries.
     pub fn caller(&self) -> Option<&str> {
-        let caller = if Tracer::global().is_on() {
+        let caller = if Tracer::global().is_on() && !self.has_attachments {
             // The span also needs the caller, so share one pass over the header.
             self.trace().caller()
         } else {
@@ -104,8 +153,13 @@ impl Context {
         Some(caller).filter(|caller| !caller.is_empty())
     }
 
-    /// Returns a baggage item that the caller set.
+    /// Returns a baggage item that the caller set. Dubbo's attachments and HTTP headers are also
+    /// found, but are not propagated to downstream calls.
     pub fn baggage(&self, key: &str) -> Option<&str> {
+        if self.has_attachments {
+            let prefixed = self.entry(&format!("{}.{key}", names::REQUEST_BAGGAGE));
+            return prefixed.or_else(|| self.entry(key));
+        }
         self.carried()
             .find(|(name, _)| {
                 name.strip_prefix(names::REQUEST_BAGGAGE) == Some(&format!(".{key}")[..])
@@ -132,7 +186,8 @@ impl Context {
             .iter()
             .map_while(Result::ok)
             .filter(|(key, _)| {
-                key.starts_with(names::TRACE_CONTEXT) || key.starts_with(names::REQUEST_BAGGAGE)
+                key.starts_with(names::TRACE_CONTEXT) && !self.has_attachments
+                    || key.starts_with(names::REQUEST_BAGGAGE)
             })
     }
 }

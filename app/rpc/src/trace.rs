@@ -25,6 +25,8 @@ impl Traced {
         if !tracer.is_on() {
             if let Some(entered) = diwan_trace::entered() {
                 write(&entered, entries);
+            } else if let Some(attached) = Context::current().and_then(|it| it.attached_trace()) {
+                write(&attached, entries);
             }
             return None;
         }

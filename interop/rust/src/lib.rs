@@ -5,6 +5,7 @@
 //! the request for Bolt without SOFARPC. Start reading at [`cases`], which tests any server of
 //! these services.
 
+pub mod bindings;
 pub mod cases;
 mod dates;
 mod everything;

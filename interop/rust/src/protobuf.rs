@@ -92,7 +92,7 @@ impl PbKitchen for PbService {
     }
 }
 
-fn cooked(mut request: Cook) -> Cook {
+pub(crate) fn cooked(mut request: Cook) -> Cook {
     request.dish = request.dish.chars().rev().collect();
     request.portions = request.portions.wrapping_add(1);
     request.raw.iter_mut().for_each(|byte| *byte ^= 0x5a);

@@ -2,16 +2,18 @@ use std::time::Duration;
 
 use diwan::hessian::Limits;
 use diwan::rpc::server::Published;
-use diwan::rpc::{Server, ServerBuilder};
+use diwan::rpc::{Binding, Server, ServerBuilder};
 use diwan_bench::{EchoServer, EchoService};
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::bindings::{BeltServer, Counter, MenuServer, PbBeltServer, SofaBelt};
 use crate::{KitchenServer, KitchenService, PbKitchenServer, PbService};
 
 /// Maximum nesting depth. The `deep` case needs 400.
 const DEPTH_MAX: u32 = 500;
 
-/// Returns a server builder with two instances of `Kitchen`, and with `PbKitchen` and `Echo`.
+/// Returns a server builder with two instances of `Kitchen` and the other test services, for all
+/// bindings.
 pub fn server(addr: impl Into<String>) -> ServerBuilder {
     let annex = KitchenServer::new(KitchenService::default());
     Server::builder(addr)
@@ -21,6 +23,11 @@ pub fn server(addr: impl Into<String>) -> ServerBuilder {
         .publish(Published::from(annex).unique_id("annex"))
         .publish(PbKitchenServer::new(PbService))
         .publish(EchoServer::new(EchoService))
+        .publish(BeltServer::new(Counter))
+        .publish(SofaBelt(BeltServer::new(Counter)))
+        .publish(PbBeltServer::new(Counter))
+        .publish(MenuServer::new(Counter))
+        .bindings(Binding::ALL)
         .hessian_limits(Limits {
             depth_max: DEPTH_MAX,
             ..Limits::default()

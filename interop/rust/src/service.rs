@@ -52,7 +52,7 @@ fn language(value: &Locale) -> Locale {
     Locale::new(language).unwrap_or_default()
 }
 
-fn remade(dish: Dish) -> Dish {
+pub(crate) fn remade(dish: Dish) -> Dish {
     Dish {
         price_cents: dish.price_cents.wrapping_mul(2),
         vegan: !dish.vegan,

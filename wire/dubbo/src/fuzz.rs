@@ -1,9 +1,14 @@
 //! Fuzz target of this crate. The test suite runs it on seed inputs, and cargo-fuzz runs it from
 //! `fuzz/`.
 
-use crate::{Decoded, Kind, RequestBody, Status, decode, write_error, write_event};
+use diwan_hessian::Limits;
 
-/// Decodes frames and the body fields used for routing. Checks that nothing panics and that each
+use crate::{
+    Decoded, Invocation, Kind, RequestBody, ResultKind, Status, decode, read_result, write_error,
+    write_event, write_result,
+};
+
+/// Decodes frames and their bodies. Checks that nothing panics and that each
 /// frame survives a round trip.
 pub fn fuzz_frames(data: &[u8]) {
     let mut input = data;
@@ -42,6 +47,11 @@ pub fn fuzz_frames(data: &[u8]) {
                 ));
             }
             let _ = body.attachment("group");
+            if let Ok(invocation) = Invocation::read(frame.body, Limits::default(), |_, _| ()) {
+                assert!(invocation.arguments.len() >= invocation.count);
+            }
+        } else if let Ok(result) = read_result(frame.body, Limits::default(), |_, _| ()) {
+            assert!(!result.value.is_empty());
         }
         input = &input[bytes..];
     }
@@ -94,5 +104,13 @@ pub fn seeds() -> Vec<Vec<u8>> {
     crate::write_heartbeat(&mut others, 1);
     crate::write_readonly(&mut others, 2);
     write_error(&mut others, 2, 3, Status::ServiceNotFound, "404|no route");
+    let attachments = [("served", "yes")];
+    write_result(
+        &mut others,
+        4,
+        ResultKind::Value,
+        |encoder| encoder.str("hi"),
+        &attachments,
+    );
     vec![request(2, &hessian), request(23, &fastjson2), others]
 }

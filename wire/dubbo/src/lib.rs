@@ -1,13 +1,15 @@
-//! The parts of the Dubbo2 protocol that a proxy needs.
+//! The Dubbo2 protocol, without I/O.
 //!
 //! Start at [`decode`], which splits a stream into frames. [`RequestBody`] reads the called service
 //! and skips the arguments to reach the attachments. The `write_*` functions append error
-//! responses, heartbeats and read-only events. Arguments and results are never deserialized.
+//! responses, heartbeats and read-only events. [`Invocation`] and [`read_result`] decode
+//! whole calls in Hessian, for a provider and a consumer.
 //!
 //! Layout and constants:
 //! `apache/dubbo:dubbo-remoting/dubbo-remoting-api/src/main/java/org/apache/dubbo/remoting/exchange/codec/ExchangeCodec.java` and `dubbo-rpc/dubbo-rpc-dubbo/src/main/java/org/apache/dubbo/rpc/protocol/dubbo/DubboCodec.java`.
 
 mod attachment_map;
+mod call;
 mod fastjson2;
 mod frame;
 #[doc(hidden)]
@@ -16,6 +18,10 @@ mod request;
 mod write;
 
 pub use attachment_map::AttachmentMap;
+pub use call::{
+    CallResult, Invocation, NO_VERSION, ResultKind, descriptor, read_result, write_invocation,
+    write_result,
+};
 pub use frame::{
     DecodeError, Decoded, FRAME_BYTES_MAX_DEFAULT, Frame, HEAD_BYTES, Head, Kind, MAGIC,
     RefusedFrame, Status, decode, set_id,

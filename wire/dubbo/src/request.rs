@@ -145,7 +145,7 @@ impl<'a> RequestBody<'a> {
     }
 }
 
-fn hessian_words<'a>(decoder: &mut Decoder<'a>) -> Result<[Cow<'a, str>; 4], BodyError> {
+pub(crate) fn hessian_words<'a>(decoder: &mut Decoder<'a>) -> Result<[Cow<'a, str>; 4], BodyError> {
     let mut words = [const { Cow::Borrowed("") }; 4];
     for word in &mut words {
         *word = decoder.str()?.unwrap_or_default();

@@ -55,7 +55,7 @@ pub fn write_event(out: &mut Vec<u8>, kind: Kind, serialization: u8, id: u64, bo
     write(out, head, |out| out.extend_from_slice(body));
 }
 
-fn write(out: &mut Vec<u8>, head: Head, body: impl FnOnce(&mut Vec<u8>)) {
+pub(crate) fn write(out: &mut Vec<u8>, head: Head, body: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     head.write(out);
     body(out);

@@ -175,7 +175,9 @@ pub fn next_number(e: &Encoder<'_>) -> u32 {
 
 /// Writes an enum constant as an object with a `name` field (`EnumSerializer`).
 pub fn write_constant(e: &mut Encoder<'_>, typed: &'static Typed, name: &str) {
-    e.object_of(typed);
+    if !e.writes_constant_names() {
+        e.object_of(typed);
+    }
     e.str(name);
 }
 
@@ -193,6 +195,19 @@ where
 {
     let offset = d.position();
     let class = typed.class.name;
+    let find = |name: &str| {
+        let constant = constants.iter().find(|(constant, _)| *constant == name);
+        constant
+            .map(|(_, value)| *value)
+            .ok_or_else(|| Error::Invalid {
+                offset,
+                wanted: class,
+                text: name.into(),
+            })
+    };
+    if let Some(name) = d.classless_text()? {
+        return find(&name);
+    }
     let Some(head) = d.object_begin()? else {
         return Err(null(offset, class));
     };
@@ -205,18 +220,7 @@ where
             d.skip()?;
             continue;
         }
-        let name = d.str()?.unwrap_or_default();
-        found = constants
-            .iter()
-            .find(|(constant, _)| *constant == name)
-            .map(|(_, value)| *value);
-        if found.is_none() {
-            return Err(Error::Invalid {
-                offset,
-                wanted: class,
-                text: name.into(),
-            });
-        }
+        found = Some(find(&d.str()?.unwrap_or_default())?);
     }
     d.object_end(head)?;
     found.ok_or(Error::Missing {

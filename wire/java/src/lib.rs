@@ -3,8 +3,13 @@
 //! JSON does not distinguish an `int` from a `long`. [`Types`] describes an application's classes,
 //! and [`to_value`] uses it to choose the Java types.
 
+mod generic;
 mod json;
 mod types;
 
-pub use json::{ConversionError, Guess, from_value, from_value_as_before, guess, to_value};
+pub use generic::{TooComplex, generalize, realize};
+pub use json::{
+    ConversionError, Guess, from_plain_json, from_value, from_value_as_before, guess,
+    parse_exact_json, to_plain_json, to_value,
+};
 pub use types::{JarError, Types};

@@ -86,6 +86,8 @@ codes! {
     NO_NODE = -101, "no such node";
     /// The session lacks permission for the operation.
     NO_AUTH = -102, "not permitted";
+    /// The node's version differs from the expected one.
+    BAD_VERSION = -103, "the version has changed";
     /// An ephemeral node cannot have children.
     NO_CHILDREN_FOR_EPHEMERALS = -108, "the parent is ephemeral";
     /// The node already exists.

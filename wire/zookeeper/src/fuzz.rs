@@ -28,7 +28,13 @@ pub fn fuzz_packets(data: &[u8]) {
             assert_eq!(Incoming::decode(&written), Ok(Incoming::Event(event)));
         }
         Ok(Incoming::Reply(header)) => {
-            for op in [Op::Create, Op::Delete, Op::Exists, Op::Children] {
+            for op in [
+                Op::Create,
+                Op::Delete,
+                Op::Exists,
+                Op::GetData,
+                Op::Children,
+            ] {
                 if let Ok(response) = Response::decode(op, data) {
                     let mut written = Vec::new();
                     response.write(&header, &mut written);

@@ -1,11 +1,11 @@
 //! The subset of the ZooKeeper client protocol that service discovery needs: sessions, ephemeral
-//! nodes and watches on lists of children.
+//! nodes, their data, and watches.
 //!
 //! A packet is a length followed by a Jute record. The first packets are a [`ConnectRequest`] and a
 //! [`ConnectResponse`]. After that, the client sends [`Request`]s and receives [`Incoming`]
 //! packets, whose bodies are [`Response`]s. The client logic is in `diwan-rpc`.
 //!
-//! Operations on data and ACLs, transactions, SASL and `setWatches` are not supported. A client
+//! Operations on ACLs, transactions, SASL and `setWatches` are not supported. A client
 //! restores its watches by listing the children again after it reconnects.
 //!
 //! Records and codes: apache/zookeeper:zookeeper-jute/src/main/resources/zookeeper.jute and
@@ -22,6 +22,6 @@ pub use error::{DecodeError, ErrorCode};
 pub use jute::{Buffer, ELEMENTS_MAX, Record};
 pub use message::{
     Acl, ConnectRequest, ConnectResponse, CreateRequest, DeleteRequest, Incoming, Op, PathRequest,
-    ReplyHeader, Request, Response, Stat, WatcherEvent,
+    ReplyHeader, Request, Response, SetDataRequest, Stat, WatcherEvent,
 };
 pub use packet::{next_packet, write_packet};

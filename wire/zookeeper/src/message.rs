@@ -69,6 +69,16 @@ records! {
         version: i32,
     }
 
+    /// Request to replace the data of a node.
+    SetDataRequest {
+        /// Path of the node.
+        path: String,
+        /// The new data.
+        data: Buffer,
+        /// Expected data version, or -1 for any version.
+        version: i32,
+    }
+
     /// Request to read information about a node.
     PathRequest {
         /// Path of the node.
@@ -187,6 +197,10 @@ pub enum Op {
     Delete,
     /// Checks whether a node exists (code 3).
     Exists,
+    /// Reads the data of a node (code 4).
+    GetData,
+    /// Replaces the data of a node (code 5).
+    SetData,
     /// Keeps the session alive (code 11).
     Ping,
     /// Lists the children of a node (code 12).
@@ -196,10 +210,12 @@ pub enum Op {
 }
 
 impl Op {
-    const ALL: [(Self, i32); 6] = [
+    const ALL: [(Self, i32); 8] = [
         (Self::Create, 1),
         (Self::Delete, 2),
         (Self::Exists, 3),
+        (Self::GetData, 4),
+        (Self::SetData, 5),
         (Self::Ping, 11),
         (Self::Children, 12),
         (Self::Close, -11),
@@ -215,6 +231,10 @@ pub enum Request {
     Delete(DeleteRequest),
     /// Checks whether a node exists.
     Exists(PathRequest),
+    /// Reads the data of a node.
+    GetData(PathRequest),
+    /// Replaces the data of a node.
+    SetData(SetDataRequest),
     /// Lists the children of a node (`getChildren2`).
     Children(PathRequest),
     /// Keeps the session alive. Its request ID is [`PING_XID`](Self::PING_XID).
@@ -233,6 +253,8 @@ impl Request {
             Self::Create(_) => Op::Create,
             Self::Delete(_) => Op::Delete,
             Self::Exists(_) => Op::Exists,
+            Self::GetData(_) => Op::GetData,
+            Self::SetData(_) => Op::SetData,
             Self::Children(_) => Op::Children,
             Self::Ping => Op::Ping,
             Self::Close => Op::Close,
@@ -248,7 +270,10 @@ impl Request {
         match self {
             Self::Create(request) => request.write(out),
             Self::Delete(request) => request.write(out),
-            Self::Exists(request) | Self::Children(request) => request.write(out),
+            Self::SetData(request) => request.write(out),
+            Self::Exists(request) | Self::GetData(request) | Self::Children(request) => {
+                request.write(out)
+            }
             Self::Ping | Self::Close => {}
         }
     }
@@ -269,6 +294,8 @@ impl Request {
             Op::Delete => Self::Delete(Record::read(&mut reader)?),
             Op::Exists => Self::Exists(Record::read(&mut reader)?),
             Op::Children => Self::Children(Record::read(&mut reader)?),
+            Op::GetData => Self::GetData(Record::read(&mut reader)?),
+            Op::SetData => Self::SetData(Record::read(&mut reader)?),
             Op::Ping => Self::Ping,
             Op::Close => Self::Close,
         };
@@ -333,6 +360,8 @@ pub enum Response {
     Created(String),
     /// Metadata of an existing node.
     Stat(Stat),
+    /// Data of a node, with its metadata.
+    Data(Buffer, Stat),
     /// Names of a node's children, with the node's metadata.
     Children(Vec<String>, Stat),
 }
@@ -348,7 +377,8 @@ impl Response {
         ReplyHeader::read(&mut reader)?;
         let response = match op {
             Op::Create => Self::Created(Record::read(&mut reader)?),
-            Op::Exists => Self::Stat(Record::read(&mut reader)?),
+            Op::Exists | Op::SetData => Self::Stat(Record::read(&mut reader)?),
+            Op::GetData => Self::Data(Record::read(&mut reader)?, Record::read(&mut reader)?),
             Op::Children => Self::Children(Record::read(&mut reader)?, Record::read(&mut reader)?),
             Op::Delete | Op::Ping | Op::Close => Self::Done,
         };
@@ -363,6 +393,10 @@ impl Response {
             Self::Done => {}
             Self::Created(path) => path.write(out),
             Self::Stat(stat) => stat.write(out),
+            Self::Data(data, stat) => {
+                data.write(out);
+                stat.write(out);
+            }
             Self::Children(names, stat) => {
                 names.write(out);
                 stat.write(out);

@@ -3,6 +3,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use diwan_bolt::HeaderMap;
 use diwan_sofarpc::names::RESPONSE_BAGGAGE;
 
+use crate::attachments::plain_response_key;
+
 /// Receives the baggage that a server returns with its response.
 ///
 /// Clones share the same storage. Put one clone in the [`CallOptions`](super::CallOptions) and read
@@ -28,5 +30,12 @@ impl ResponseBaggage {
         };
         let items = HeaderMap::new(header).iter().map_while(Result::ok);
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = items.filter_map(item).collect();
+    }
+
+    /// Replaces the stored items with the attachments or HTTP headers of a response.
+    pub(super) fn fill_from(&self, entries: &[(String, String)]) {
+        let item =
+            |(key, value): &(String, String)| (plain_response_key(key).to_owned(), value.clone());
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = entries.iter().map(item).collect();
     }
 }

@@ -1,53 +1,90 @@
 //! The path of an outgoing call: filters, provider selection, sending, fault tolerance and retries.
 
+use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use diwan_bolt::{Head, Kind};
 use diwan_call::Record;
-use diwan_hessian::{Decode, Decoder, Dialect, Encode, Encoder, Throwable, Value};
+use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Throwable, Value};
 use diwan_metrics::Side;
-use diwan_net::bolt::{CallError, OwnedFrame, Peer, PeerState};
 use diwan_sofarpc::names::{REQUEST_BAGGAGE, codec as code};
-use diwan_sofarpc::{RequestHead, write_request};
 use tokio::sync::watch;
 
 use super::block_on::on_worker;
+use super::bolt::{BoltAttempt, record_connection};
+use super::channel::{EncodeContent, EncodeHessian};
 use super::consumer::{CallOptions, Cluster, ConsumerOptions, TIMEOUT_DEFAULT, TIMEOUT_UNSET};
-use super::endpoint::Endpoint;
-use super::response::{Failure, MethodReply, read, read_typed};
+use super::endpoint::{Endpoint, Transport};
+use super::response::{Failure, MethodReply, read};
 use super::select::Selection;
-use super::{CallInfo, ClientMethod, Provider};
-use crate::codec::Codecs;
+use super::{Body, Call, CallInfo, ClientMethod, Decoders, Provider, Request};
+use crate::attachments;
+use crate::binding::ServiceKey;
+use crate::codec::{Codecs, Shape};
 use crate::guard::{Arguments, Guarded, Resources, Shared, read_arguments};
 use crate::phase_timings::PhaseTimings;
 use crate::trace::Traced;
 use crate::{Context, ErrorKind, RpcError, SetupError};
 
+/// Maximum number of free retries on one provider. A provider can count as available although it
+/// accepts no request.
+const UNSENT_RETRIES_MAX: usize = 3;
+
 /// Shared state of a consumer.
 pub(super) struct Inner {
     pub(super) service: String,
-    options: ConsumerOptions,
+    pub(super) options: ConsumerOptions,
     selection: Selection,
 }
 
 /// A type-erased outgoing call.
-struct Outgoing<'a> {
-    info: CallInfo<'a>,
+pub(super) struct Outgoing<'a> {
+    pub(super) info: CallInfo<'a>,
+    pub(super) call: Call<'a>,
     options: &'a CallOptions,
-    codec: u8,
     /// Key for consistent hashing.
     key: String,
     /// The guard resources that limit this call.
     resources: Arc<Resources>,
     arguments: Arguments,
-    /// Encodes the request as a frame with the given head.
-    write: &'a Write<'a>,
+    /// Restricts the call to the providers that can handle it.
+    pub(super) can_handle: fn(&Endpoint) -> bool,
 }
 
-type Write<'a> = dyn Fn(&mut Vec<u8>, Head, &RequestHead<'_>) -> Result<(), String> + Sync + 'a;
-type Read<'a, T, E> = dyn Fn(&OwnedFrame) -> Result<MethodReply<T, E>, Failure> + Sync + 'a;
+impl Outgoing<'_> {
+    /// Records that a request of `bytes` bytes has been encoded.
+    pub(super) fn encoded(&self, bytes: usize, timings: &mut PhaseTimings) {
+        timings.end(|details| &mut details.serialization);
+        timings.tell(|details| details.request_bytes = Some(bytes));
+        self.resources.calls().sizes(bytes, 0);
+    }
+
+    /// Records that a response of `bytes` bytes has arrived.
+    fn received(&self, bytes: usize, timings: &mut PhaseTimings) {
+        self.resources.calls().sizes(0, bytes);
+        timings.tell(|details| details.response_bytes = Some(bytes));
+        timings.restart();
+    }
+}
+
+/// A call that has passed the filters and the guard rules.
+pub(super) struct Admitted {
+    began: Instant,
+    pub(super) timings: PhaseTimings,
+    pub(super) entries: Entries,
+    traced: Option<Traced>,
+    guarded: Guarded<Shared<Arc<Resources>>>,
+}
+
+/// The retry state of a call.
+pub(super) struct Attempts {
+    retries_left: u32,
+    busy_is_free: bool,
+    tried: Vec<Arc<Endpoint>>,
+    last: Option<Failure>,
+}
+
 type Entries = Vec<(String, String)>;
 
 impl Inner {
@@ -72,12 +109,13 @@ impl Inner {
         options: &CallOptions,
     ) -> Result<T, RpcError<E>> {
         let failed = |failure: Failure| failure.into_error(&self.service, method.name);
-        let write: &Write<'_> =
-            &|out, frame, head| write_typed(method, arguments, out, frame, head);
-        let outgoing = self.outgoing(method, arguments, options, false, write);
-        let outgoing = outgoing.map_err(failed)?;
-        let read = |frame: &OwnedFrame| read_typed(frame, self.options.hessian, &method.codecs);
-        self.call(&outgoing, &read)
+        let (hessian, content) = encoders(&method.codecs, arguments);
+        let hessian = hessian.as_ref().map(|encode| encode as &EncodeHessian<'_>);
+        let outgoing = self
+            .outgoing(method, hessian, &content, options, false)
+            .map_err(failed)?;
+        let decoders = Decoders::typed(&method.codecs, self.options.hessian);
+        self.call(&outgoing, &decoders)
             .await
             .map_err(failed)?
             .into_result()
@@ -90,45 +128,60 @@ impl Inner {
         options: &CallOptions,
     ) -> Result<(), RpcError> {
         let failed = |failure: Failure| failure.into_error(&self.service, method.name);
-        let write: &Write<'_> =
-            &|out, frame, head| write_typed(method, arguments, out, frame, head);
-        let outgoing = self.outgoing(method, arguments, options, true, write);
+        let (hessian, content) = encoders(&method.codecs, arguments);
+        let hessian = hessian.as_ref().map(|encode| encode as &EncodeHessian<'_>);
+        let outgoing = self.outgoing(method, hessian, &content, options, true);
         self.oneway(&outgoing.map_err(failed)?).map_err(failed)
     }
 
     /// Prepares a call of a typed method.
-    fn outgoing<'a, A, T, E>(
+    pub(super) fn outgoing<'a, A, T, E>(
         &'a self,
         method: &'a ClientMethod<A, T, E>,
-        arguments: &A,
+        hessian: Option<&'a EncodeHessian<'a>>,
+        content: &'a EncodeContent<'a>,
         options: &'a CallOptions,
         oneway: bool,
-        write: &'a Write<'a>,
     ) -> Result<Outgoing<'a>, Failure> {
         let signatures = method.signatures.iter().map(|signature| &**signature);
         let resources = method
             .resources
-            .get_or_init(|| self.resources(method.name, signatures))
-            .clone();
-        let looked_at = match &method.codecs.hessian {
-            Some(hessian) => looked_at(&resources, method.signatures.len(), &|encoder| {
-                (hessian.encode_arguments)(arguments, encoder);
-            }),
-            None => Arguments::default(),
+            .get_or_init(|| self.resources(method.name, signatures));
+        let call = Call {
+            method: method.name,
+            signatures: &method.signatures,
+            shape: method.codecs.shape,
+            codec: self.codec(&method.codecs)?,
+            hessian,
+            content,
+            oneway,
         };
-        Ok(Outgoing {
+        Ok(self.prepare(call, resources.clone(), options))
+    }
+
+    fn prepare<'a>(
+        &'a self,
+        call: Call<'a>,
+        resources: Arc<Resources>,
+        options: &'a CallOptions,
+    ) -> Outgoing<'a> {
+        let for_rules = |encode| looked_at(&resources, call.signatures.len(), encode);
+        Outgoing {
             info: CallInfo {
                 service: &self.service,
-                method: method.name,
-                oneway,
+                method: call.method,
+                oneway: call.oneway,
             },
             options,
-            codec: self.codec(&method.codecs)?,
-            key: self.key(&method.codecs, arguments),
+            key: call
+                .hessian
+                .map(|encode| self.key_of(encode))
+                .unwrap_or_default(),
+            arguments: call.hessian.map(for_rules).unwrap_or_default(),
             resources,
-            arguments: looked_at,
-            write,
-        })
+            call,
+            can_handle: |_| true,
+        }
     }
 
     pub(super) async fn call_generic(
@@ -144,31 +197,20 @@ impl Inner {
                 .for_each(|argument| argument.encode(encoder))
         };
         let resources = self.resources(method, signatures.iter().copied());
-        let outgoing = Outgoing {
-            info: CallInfo {
-                service: &self.service,
-                method,
-                oneway: false,
-            },
-            options,
+        let signatures: Vec<Cow<'_, str>> = signatures.iter().copied().map(Cow::from).collect();
+        let call = Call {
+            method,
+            signatures: &signatures,
+            shape: Shape::default(),
             codec: code::HESSIAN2,
-            key: self.key_of(&encode),
-            arguments: looked_at(&resources, arguments.len(), &encode),
-            resources,
-            write: &|out, frame, head| {
-                let sent =
-                    write_request(out, frame, head, signatures.iter().copied(), encode, None);
-                sent.map_err(|error| error.to_string())
-            },
+            hessian: Some(&encode),
+            content: &|_| None,
+            oneway: false,
         };
-        let read = |frame: &OwnedFrame| {
-            let value = |decoder: &mut Decoder<'_>| decoder.value().map(Value::into_owned);
-            let exception = |decoder: &mut Decoder<'_>| Throwable::decode(decoder);
-            read(frame, self.options.hessian, value, exception, |_| {
-                Err("the response is not in Hessian format".into())
-            })
-        };
-        let answered = self.call(&outgoing, &read).await;
+        let outgoing = self.prepare(call, resources, options);
+        let answered = self
+            .call(&outgoing, &Decoders::generic(self.options.hessian))
+            .await;
         answered
             .map_err(|failure| failure.into_error(&self.service, method))?
             .into_result()
@@ -178,8 +220,37 @@ impl Inner {
     async fn call<T, E>(
         &self,
         call: &Outgoing<'_>,
-        read: &Read<'_, T, E>,
+        decoders: &Decoders<T, E>,
     ) -> Result<MethodReply<T, E>, Failure> {
+        let mut admitted = self.admit(call).await?;
+        let Admitted {
+            entries, timings, ..
+        } = &mut admitted;
+        let outcome = async {
+            let mut attempts = self.attempts().await?;
+            loop {
+                let endpoint = self.next_provider(call, &mut attempts, timings)?;
+                let outcome = self
+                    .attempt(&endpoint, call, entries, decoders, timings)
+                    .await;
+                if let Some(done) = self.settle(call, &mut attempts, endpoint, outcome) {
+                    return done;
+                }
+            }
+        };
+        let outcome = outcome.await;
+        let has_thrown =
+            matches!(&outcome, Ok((_, answered)) if !matches!(answered, MethodReply::Value(_)));
+        let (addr, failure) = match &outcome {
+            Ok((addr, _)) => (Some(*addr), None),
+            Err(failure) => (failure.addr, Some(failure.kind)),
+        };
+        self.report(&call.info, admitted, addr, has_thrown, failure);
+        outcome.map(|(_, answered)| answered)
+    }
+
+    /// Runs the filters and the guard rules, and starts the span.
+    pub(super) async fn admit(&self, call: &Outgoing<'_>) -> Result<Admitted, Failure> {
         let began = Instant::now();
         let mut timings = PhaseTimings::begin(|| "sync".into());
         let mut entries = self.before(call)?;
@@ -195,22 +266,32 @@ impl Inner {
             }
             return Err(refused);
         }
-        let outcome = self.attempts(call, &entries, read, &mut timings).await;
-        let has_thrown =
-            matches!(&outcome, Ok((_, answered)) if !matches!(answered, MethodReply::Value(_)));
-        guarded.has_failed = has_thrown || outcome.is_err();
-        let (addr, failure) = match &outcome {
-            Ok((addr, _)) => (Some(*addr), None),
-            Err(failure) => (failure.addr, Some(failure.kind)),
-        };
-        match traced {
-            Some(traced) => traced.end(guarded, has_thrown, failure, addr, timings),
-            None => drop(guarded),
+        Ok(Admitted {
+            began,
+            timings,
+            entries,
+            traced,
+            guarded,
+        })
+    }
+
+    /// Reports the end of a call to the guard rules, the tracer and the filters.
+    pub(super) fn report(
+        &self,
+        info: &CallInfo<'_>,
+        mut call: Admitted,
+        addr: Option<SocketAddr>,
+        has_thrown: bool,
+        failure: Option<ErrorKind>,
+    ) {
+        call.guarded.has_failed = has_thrown || failure.is_some();
+        match call.traced {
+            Some(traced) => traced.end(call.guarded, has_thrown, failure, addr, call.timings),
+            None => drop(call.guarded),
         }
         for filter in self.options.filters.iter().rev() {
-            filter.after(&call.info, addr, failure, began.elapsed());
+            filter.after(info, addr, failure, call.began.elapsed());
         }
-        outcome.map(|(_, answered)| answered)
     }
 
     fn resources<'s>(
@@ -237,67 +318,79 @@ impl Inner {
         Ok(entries)
     }
 
-    /// Tries providers in turn until one responds or the retry policy is exhausted.
-    async fn attempts<T, E>(
-        &self,
-        call: &Outgoing<'_>,
-        entries: &Entries,
-        read: &Read<'_, T, E>,
-        timings: &mut PhaseTimings,
-    ) -> Result<(SocketAddr, MethodReply<T, E>), Failure> {
+    /// Waits for the first provider list, and returns the retry state of a new call.
+    pub(super) async fn attempts(&self) -> Result<Attempts, Failure> {
         if let Some(limit) = self.selection.awaits_first_list() {
             let left = caller_waits().unwrap_or(limit);
             self.selection.first_list(limit.min(left)).await?;
         }
         let failover = self.options.cluster == Cluster::Failover;
-        let mut retries_left = if failover { self.options.retries } else { 0 };
-        let mut busy_is_free = failover;
-        let mut tried = Vec::new();
-        let mut last: Option<Failure> = None;
-        loop {
-            timings.restart();
-            let selected = self.select(call, &tried);
-            timings.end(|details| &mut details.selection);
-            let endpoint = match (selected, last) {
-                (Ok(endpoint), _) => endpoint,
-                // If no provider is left, the previous attempt's error is more informative.
-                (Err(_), Some(failure)) | (Err(failure), None) => return Err(failure),
-            };
-            let addr = endpoint.provider.addr;
-            let outcome = self.attempt(&endpoint, call, entries, read, timings).await;
-            self.selection.judge(
-                &self.options,
-                &endpoint,
-                outcome.as_ref().err().map(|failure| failure.kind),
-            );
-            let failure = match outcome {
-                Ok(answered) => return Ok((addr, answered)),
-                Err(failure) => failure.at(addr),
-            };
-            // A request that was never sent does not count as a retry. Neither does the first busy
-            // response, which every stopping server sends. Further free retries would add load to
-            // overloaded servers.
-            let free = match failure.kind {
-                ErrorKind::NoProvider => failover,
-                ErrorKind::Busy => {
-                    endpoint.on_busy();
-                    std::mem::take(&mut busy_is_free)
-                        && self.selection.has_other(&self.options, &endpoint)
-                }
-                _ => false,
-            };
-            if !free {
-                let repeatable = matches!(failure.kind, ErrorKind::Busy | ErrorKind::Timeout);
-                if !repeatable || retries_left == 0 {
-                    return Err(failure);
-                }
-                retries_left -= 1;
+        Ok(Attempts {
+            retries_left: if failover { self.options.retries } else { 0 },
+            busy_is_free: failover,
+            tried: Vec::new(),
+            last: None,
+        })
+    }
+
+    /// Selects the provider of the next attempt.
+    pub(super) fn next_provider(
+        &self,
+        call: &Outgoing<'_>,
+        attempts: &mut Attempts,
+        timings: &mut PhaseTimings,
+    ) -> Result<Arc<Endpoint>, Failure> {
+        let selected = self.select(call, &attempts.tried, timings);
+        // If no provider is left, the previous attempt's error is more informative.
+        selected.map_err(|failure| attempts.last.take().unwrap_or(failure))
+    }
+
+    /// Records the outcome of an attempt. Returns the result of the call, or `None` if the retry
+    /// policy allows another attempt.
+    pub(super) fn settle<R>(
+        &self,
+        call: &Outgoing<'_>,
+        attempts: &mut Attempts,
+        endpoint: Arc<Endpoint>,
+        outcome: Result<R, Failure>,
+    ) -> Option<Result<(SocketAddr, R), Failure>> {
+        let addr = endpoint.provider.addr;
+        let kind = outcome.as_ref().err().map(|failure| failure.kind);
+        self.selection.judge(&self.options, &endpoint, kind);
+        let failure = match outcome {
+            Ok(answered) => return Some(Ok((addr, answered))),
+            Err(failure) => failure.at(addr),
+        };
+        // A request that was never sent does not count as a retry. Neither does the first busy
+        // response, which every stopping server sends. Further free retries would add load to
+        // overloaded servers.
+        let free = match failure.kind {
+            ErrorKind::NoProvider => {
+                let tries = attempts
+                    .tried
+                    .iter()
+                    .filter(|tried| Arc::ptr_eq(tried, &endpoint));
+                self.options.cluster == Cluster::Failover && tries.count() < UNSENT_RETRIES_MAX
             }
-            let (service, method, reason) = (&self.service, call.info.method, &failure.message);
-            tracing::debug!(service, method, %addr, reason, "retrying the call");
-            tried.push(endpoint);
-            last = Some(failure);
+            ErrorKind::Busy => {
+                endpoint.on_busy();
+                std::mem::take(&mut attempts.busy_is_free)
+                    && self.selection.has_other(&self.options, &endpoint)
+            }
+            _ => false,
+        };
+        if !free {
+            let repeatable = matches!(failure.kind, ErrorKind::Busy | ErrorKind::Timeout);
+            if !repeatable || attempts.retries_left == 0 {
+                return Some(Err(failure));
+            }
+            attempts.retries_left -= 1;
         }
+        let (service, method, reason) = (&self.service, call.info.method, &failure.message);
+        tracing::debug!(service, method, %addr, reason, "retrying the call");
+        attempts.tried.push(endpoint);
+        attempts.last = Some(failure);
+        None
     }
 
     async fn attempt<T, E>(
@@ -305,49 +398,63 @@ impl Inner {
         endpoint: &Endpoint,
         call: &Outgoing<'_>,
         entries: &Entries,
-        read: &Read<'_, T, E>,
+        decoders: &Decoders<T, E>,
         timings: &mut PhaseTimings,
     ) -> Result<MethodReply<T, E>, Failure> {
         let timeout = self.time_left(call.options, &endpoint.provider)?;
-        let timeout_ms = as_ms(timeout);
-        let head = self.head(call, timeout_ms, entries);
-        let (peer, calls) = (endpoint.client.peer(), call.resources.calls());
-        self.tell_way(peer, timings);
-        let answer = peer.call(timeout, |out, id| {
-            let frame = Head::request(id, call.codec, timeout_ms);
-            let written = (call.write)(out, frame, &head).map_err(CallError::Unsendable);
-            timings.end(|details| &mut details.serialization);
-            timings.tell(|details| details.request_bytes = Some(out.len()));
-            calls.sizes(out.len(), 0);
-            written
-        });
-        let frame = answer.await?;
-        let bytes = frame.bytes();
-        calls.sizes(0, bytes);
-        timings.tell(|details| details.response_bytes = Some(bytes));
-        timings.restart();
-        if let Some(baggage) = &call.options.response_baggage {
-            baggage.fill(frame.frame().header);
-        }
-        let answered = read(&frame);
+        let baggage = call.options.response_baggage.as_ref();
+        let answered = match &endpoint.client {
+            Transport::Bolt(client) => {
+                let peer = client.peer();
+                record_connection(peer, timings);
+                let attempt = BoltAttempt {
+                    consumer: self,
+                    outgoing: call,
+                    entries,
+                    timeout,
+                };
+                let frame = peer
+                    .call(timeout, |out, id| attempt.write(out, id, timings))
+                    .await?;
+                call.received(frame.bytes(), timings);
+                if let Some(baggage) = baggage {
+                    baggage.fill(frame.frame().header);
+                }
+                read(&frame, decoders)
+            }
+            Transport::Other(channel) => {
+                let (bytes, response) = channel.call(&self.request(call, entries, timeout))?;
+                call.encoded(bytes, timings);
+                let response = response.await?;
+                let bytes = match &response.body {
+                    Body::Value(_, bytes) | Body::Exception(_, bytes) | Body::Content(_, bytes) => {
+                        bytes.len()
+                    }
+                    Body::Thrown(_) => 0,
+                };
+                call.received(bytes, timings);
+                if let Some(baggage) = baggage {
+                    baggage.fill_from(&response.entries);
+                }
+                decoders.body(response.body)
+            }
+        };
         timings.end(|details| &mut details.deserialization);
         answered
     }
 
-    /// Records the routing and connection details for the digest log.
-    fn tell_way(&self, peer: &Peer, timings: &mut PhaseTimings) {
-        timings.tell(|details| {
-            details.route = if self.selection.is_discovered() {
-                "REGISTRY"
-            } else {
-                "DIRECT"
-            };
-            // The connection time is unknown if the call still has to wait for the connection.
-            let is_connected = peer.state() == PeerState::Connected;
-            details.connection = is_connected.then_some(Duration::ZERO);
-            details.local = peer.local_addr();
-        });
-        timings.restart();
+    pub(super) fn request<'a>(
+        &'a self,
+        call: &'a Outgoing<'a>,
+        entries: &'a Entries,
+        timeout: Duration,
+    ) -> Request<'a> {
+        Request {
+            service: ServiceKey::parse(&self.service),
+            call: &call.call,
+            entries: attachments::Entries(entries),
+            timeout,
+        }
     }
 
     fn oneway(&self, call: &Outgoing<'_>) -> Result<(), Failure> {
@@ -381,58 +488,55 @@ impl Inner {
         entries: &Entries,
         timings: &mut PhaseTimings,
     ) -> Result<SocketAddr, Failure> {
-        timings.restart();
-        let endpoint = self.select(call, &[])?;
-        timings.end(|details| &mut details.selection);
-        let timeout_ms = as_ms(self.time_left(call.options, &endpoint.provider)?);
-        let head = self.head(call, timeout_ms, entries);
-        let peer = endpoint.client.peer();
-        self.tell_way(peer, timings);
-        let sent = peer.oneway(|out, id| {
-            let kind = Kind::Oneway { timeout_ms };
-            let frame = Head {
-                kind,
-                ..Head::request(id, call.codec, timeout_ms)
-            };
-            let written = (call.write)(out, frame, &head).map_err(CallError::Unsendable);
-            timings.end(|details| &mut details.serialization);
-            timings.tell(|details| details.request_bytes = Some(out.len()));
-            call.resources.calls().sizes(out.len(), 0);
-            written
-        });
+        let endpoint = self.select(call, &[], timings)?;
+        let timeout = self.time_left(call.options, &endpoint.provider)?;
+        let sent = match &endpoint.client {
+            Transport::Bolt(client) => {
+                let peer = client.peer();
+                record_connection(peer, timings);
+                let attempt = BoltAttempt {
+                    consumer: self,
+                    outgoing: call,
+                    entries,
+                    timeout,
+                };
+                peer.oneway(|out, id| attempt.write(out, id, timings))
+                    .map_err(Failure::from)
+            }
+            Transport::Other(channel) => {
+                let queued = channel.call(&self.request(call, entries, timeout));
+                queued.map(|(bytes, _response)| call.encoded(bytes, timings))
+            }
+        };
         let addr = endpoint.provider.addr;
-        let sent = sent.map_err(|error| Failure::from(error).at(addr));
-        sent.map(|()| addr)
+        sent.map(|()| addr).map_err(|failure| failure.at(addr))
     }
 
     fn select(
         &self,
         call: &Outgoing<'_>,
         tried: &[Arc<Endpoint>],
+        timings: &mut PhaseTimings,
     ) -> Result<Arc<Endpoint>, Failure> {
-        self.selection.select(
-            &self.options,
-            &call.info,
-            call.options.target,
-            &call.key,
-            tried,
-        )
-    }
-
-    fn head<'h>(
-        &'h self,
-        call: &Outgoing<'h>,
-        timeout_ms: i32,
-        entries: &'h Entries,
-    ) -> RequestHead<'h> {
-        RequestHead {
-            service: &self.service,
-            method: call.info.method,
-            target_app: self.options.target_app.as_deref(),
-            invoke_type: if call.info.oneway { "oneway" } else { "sync" },
-            deadline_remain_ms: self.options.send_deadline.then_some(timeout_ms),
-            entries,
+        timings.restart();
+        let is_wanted = |endpoint: &Endpoint| {
+            let target = call.options.target;
+            target.is_none_or(|target| target == endpoint.provider.addr)
+                && (call.can_handle)(endpoint)
+        };
+        let selected =
+            self.selection
+                .select(&self.options, &call.info, &is_wanted, &call.key, tried);
+        timings.end(|details| &mut details.selection);
+        let route = if self.selection.is_discovered() {
+            "REGISTRY"
+        } else {
+            "DIRECT"
+        };
+        if selected.is_ok() {
+            timings.tell(|details| details.route = route);
         }
+        selected
     }
 
     /// Returns the timeout of one attempt, capped by the deadline of the request being handled.
@@ -468,13 +572,6 @@ impl Inner {
         ))
     }
 
-    fn key<A, T, E>(&self, codecs: &Codecs<A, T, E>, arguments: &A) -> String {
-        match &codecs.hessian {
-            Some(hessian) => self.key_of(&|encoder| (hessian.encode_arguments)(arguments, encoder)),
-            None => String::new(),
-        }
-    }
-
     /// Returns the consistent hashing key. For a string or integer, this is Java's `toString` of
     /// the first argument. Otherwise it is the argument's bytes in hex.
     fn key_of(&self, encode: &dyn Fn(&mut Encoder<'_>)) -> String {
@@ -498,7 +595,7 @@ impl Inner {
 }
 
 /// Returns the call's arguments if a guard rule needs them, and an empty list otherwise.
-fn looked_at(resources: &Resources, count: usize, encode: &dyn Fn(&mut Encoder<'_>)) -> Arguments {
+fn looked_at(resources: &Resources, count: usize, encode: &EncodeHessian<'_>) -> Arguments {
     if !resources.look_at_arguments() {
         return Arguments::default();
     }
@@ -527,36 +624,25 @@ async fn enter(
 }
 
 /// Returns the time remaining until the deadline of the request being handled.
-fn caller_waits() -> Option<Duration> {
+pub(super) fn caller_waits() -> Option<Duration> {
     let deadline = Context::current()?.deadline()?;
     Some(deadline.saturating_duration_since(tokio::time::Instant::now()))
 }
 
-fn write_typed<A, T, E>(
-    method: &ClientMethod<A, T, E>,
-    arguments: &A,
-    out: &mut Vec<u8>,
-    frame: Head,
-    head: &RequestHead<'_>,
-) -> Result<(), String> {
-    let content = match method.codecs.content(frame.codec) {
-        None => None,
-        Some(content) => Some((content.encode_arguments)(arguments)?),
-    };
-    let encode = |encoder: &mut Encoder<'_>| {
-        if let Some(hessian) = &method.codecs.hessian {
-            (hessian.encode_arguments)(arguments, encoder);
-        }
-    };
-    let signatures = method.signatures.iter().map(|signature| &**signature);
-    write_request(out, frame, head, signatures, encode, content.as_deref())
-        .map_err(|error| error.to_string())
-}
-
-fn as_ms(timeout: Duration) -> i32 {
-    i32::try_from(timeout.as_millis())
-        .unwrap_or(i32::MAX)
-        .max(1)
+/// Returns the functions that encode the arguments of a typed call.
+fn encoders<'a, A: Sync, T, E>(
+    codecs: &'a Codecs<A, T, E>,
+    arguments: &'a A,
+) -> (
+    Option<impl Fn(&mut Encoder<'_>) + Sync + 'a>,
+    impl Fn(u8) -> Option<Result<Vec<u8>, String>> + Sync + 'a,
+) {
+    let hessian = codecs.hessian.as_ref().map(|hessian| {
+        move |encoder: &mut Encoder<'_>| (hessian.encode_arguments)(arguments, encoder)
+    });
+    (hessian, move |codec| {
+        Some((codecs.content(codec)?.encode_arguments)(arguments))
+    })
 }
 
 /// Returns the header entries propagated from the current request, followed by the call's own

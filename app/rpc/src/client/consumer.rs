@@ -37,7 +37,8 @@ pub(super) const TIMEOUT_UNSET: Duration = Duration::new(3, 1);
 pub struct ConsumerOptions {
     /// Service version. If empty, a typed client uses the version from its service definition.
     pub version: String,
-    /// Unique ID, which distinguishes several services that have the same interface.
+    /// Unique ID, which distinguishes several services that have the same interface. It is the
+    /// group of a Dubbo service.
     pub unique_id: String,
     /// Name of the target application, sent in the request header.
     pub target_app: Option<String>,
@@ -108,7 +109,7 @@ pub struct CallOptions {
 /// A client of one service. It is cheap to clone and works on any thread, with any runtime or none.
 #[derive(Clone)]
 pub struct Consumer {
-    inner: Arc<Inner>,
+    pub(super) inner: Arc<Inner>,
 }
 
 /// All consumers in this process with their service names, for the actuator.
@@ -125,7 +126,7 @@ pub trait ServiceClient: Sized {
     fn over(consumer: Consumer) -> Self;
 
     /// Creates a client for fixed addresses. `urls` is a comma-separated list of
-    /// `bolt://host:port`.
+    /// `bolt://host:port`, or of URLs with the scheme of another [`Binding`](crate::Binding).
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
@@ -6,14 +6,20 @@ use std::time::{Instant, SystemTime};
 
 use diwan_net::bolt::{Client, ClientOptions, PeerState};
 
-use super::Provider;
-use crate::SetupError;
+use super::{Channel, Provider};
+use crate::{Binding, SetupError};
 
 /// A provider with its connections and health statistics.
 pub(super) struct Endpoint {
     pub(super) provider: Provider,
-    pub(super) client: Arc<Client>,
+    pub(super) client: Transport,
     pub(super) health: Health,
+}
+
+/// The connections to a provider.
+pub(super) enum Transport {
+    Bolt(Arc<Client>),
+    Other(Arc<dyn Channel>),
 }
 
 /// Fault tolerance state of an endpoint: the counters of the current window and the remaining share
@@ -49,7 +55,7 @@ impl Health {
 }
 
 impl Endpoint {
-    pub(super) fn new(provider: Provider, client: Arc<Client>) -> Self {
+    pub(super) fn new(provider: Provider, client: Transport) -> Self {
         let health = Health {
             calls: AtomicU32::new(0),
             errors: AtomicU32::new(0),
@@ -87,41 +93,73 @@ impl Endpoint {
 
     /// Returns true if the endpoint is connected or is still connecting.
     pub(super) fn is_available(&self) -> bool {
-        matches!(
-            self.client.state(),
-            PeerState::Connected | PeerState::Connecting
-        )
+        let state = match &self.client {
+            Transport::Bolt(client) => client.state(),
+            Transport::Other(channel) => channel.state(),
+        };
+        matches!(state, PeerState::Connected | PeerState::Connecting)
     }
 }
 
-/// Returns the client for `addr`. Consumers with equal connection options share it. A consumer with
-/// its own handler, TLS or event callback gets a dedicated client.
-pub(super) fn shared_client(
-    addr: SocketAddr,
+/// Open connections by their address and options.
+type Pool<C> = Mutex<BTreeMap<(SocketAddr, String), Weak<C>>>;
+
+/// Returns the connections to a provider. Consumers with equal connection options share them. A
+/// consumer with its own handler, TLS or event callback gets dedicated connections.
+pub(super) fn connect(
+    provider: &Provider,
     options: &ClientOptions,
-) -> Result<Arc<Client>, SetupError> {
-    type Clients = Mutex<HashMap<(SocketAddr, String), Weak<Client>>>;
-    static CLIENTS: OnceLock<Clients> = OnceLock::new();
-    let connect = || {
-        let client = Client::connect(addr, options.clone());
-        client.map(Arc::new).map_err(|error| SetupError::Io {
-            addr: addr.to_string(),
-            error,
+) -> Result<Transport, SetupError> {
+    static CLIENTS: Pool<Client> = Mutex::new(BTreeMap::new());
+    #[cfg(any(feature = "dubbo", feature = "triple", feature = "rest"))]
+    static CHANNELS: Pool<dyn Channel> = Mutex::new(BTreeMap::new());
+    let (addr, binding) = (provider.addr, provider.binding());
+    match binding {
+        Binding::Bolt => shared(&CLIENTS, provider, options, || {
+            let client = Client::connect(addr, options.clone());
+            client.map(Arc::new).map_err(|error| SetupError::Io {
+                addr: addr.to_string(),
+                error,
+            })
         })
-    };
+        .map(Transport::Bolt),
+        #[cfg(feature = "dubbo")]
+        Binding::Dubbo => shared(&CHANNELS, provider, options, || {
+            crate::dubbo::connect(addr, options)
+        })
+        .map(Transport::Other),
+        #[cfg(feature = "triple")]
+        Binding::Triple => shared(&CHANNELS, provider, options, || {
+            crate::triple::connect(provider, options)
+        })
+        .map(Transport::Other),
+        #[cfg(feature = "rest")]
+        Binding::Rest => shared(&CHANNELS, provider, options, || {
+            crate::rest::connect(provider, options)
+        })
+        .map(Transport::Other),
+    }
+}
+
+fn shared<C: ?Sized>(
+    pool: &Pool<C>,
+    provider: &Provider,
+    options: &ClientOptions,
+    connect: impl FnOnce() -> Result<Arc<C>, SetupError>,
+) -> Result<Arc<C>, SetupError> {
     if options.handler.is_some() || options.tls.is_some() || options.events.is_some() {
         return connect();
     }
-    let key = (addr, format!("{options:?}"));
-    let mut clients = CLIENTS
-        .get_or_init(Clients::default)
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
-    clients.retain(|_, client| client.strong_count() > 0);
-    if let Some(client) = clients.get(&key).and_then(Weak::upgrade) {
+    let binding = provider.binding();
+    // HTTP requests also contain the host name, and depend on the server's variant.
+    let http = (binding != Binding::Bolt).then(|| (&provider.host, provider.is_sofa()));
+    let key = (provider.addr, format!("{binding} {http:?} {options:?}"));
+    let mut pool = pool.lock().unwrap_or_else(PoisonError::into_inner);
+    pool.retain(|_, client| client.strong_count() > 0);
+    if let Some(client) = pool.get(&key).and_then(Weak::upgrade) {
         return Ok(client);
     }
     let client = connect()?;
-    clients.insert(key, Arc::downgrade(&client));
+    pool.insert(key, Arc::downgrade(&client));
     Ok(client)
 }

@@ -3,27 +3,35 @@
 mod baggage;
 mod balance;
 mod block_on;
+mod bolt;
+mod channel;
 mod cluster;
 mod consumer;
 mod discovery;
 mod endpoint;
 mod filter;
+mod link;
 mod method;
 mod provider;
 mod response;
 mod ring;
 mod router;
 mod select;
+#[cfg(feature = "triple")]
+mod stream;
 mod tolerance;
 
 pub use baggage::ResponseBaggage;
 pub use balance::Balancer;
 pub(crate) use block_on::on_worker;
 pub use block_on::{block_on, callback};
+pub(crate) use channel::{Body, Call, CallFuture, Channel, Pending, Request, Response};
 pub use consumer::{CallOptions, Cluster, Consumer, ConsumerOptions, ServiceClient};
 pub use discovery::{Discovery, StaticDiscovery};
 pub use filter::{CallInfo, ClientFilter};
+pub(crate) use link::{Job, Jobs, Link, Serving, shared_workers};
 pub use method::ClientMethod;
 pub use provider::Provider;
+pub(crate) use response::{Decoders, Failure};
 pub use router::Router;
 pub use tolerance::ToleranceRule;

@@ -2,8 +2,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
-use crate::SetupError;
 use crate::server::resolve;
+use crate::{Binding, SetupError};
 
 /// A server that offers a service, as described by a registry entry or a direct URL
 /// (`sofastack/sofa-rpc:core/api/src/main/java/com/alipay/sofa/rpc/client/ProviderHelper.java`).
@@ -24,6 +24,8 @@ pub struct Provider {
 }
 
 const WEIGHT_DEFAULT: u32 = 100;
+/// The attribute that holds the scheme of a binding other than Bolt.
+const PROTOCOL: &str = "protocol";
 
 impl Provider {
     /// Creates a provider with the default weight.
@@ -40,25 +42,28 @@ impl Provider {
 
     /// Parses
     /// `bolt://host:port?weight=100&warmupTime=..&warmupWeight=..&startTime=..`, or a bare `host:port`.
+    /// The scheme selects the [`Binding`].
     ///
     /// # Errors
     ///
-    /// Fails if the scheme is not `bolt`, the address cannot be resolved, or a numeric parameter is
+    /// Fails if the scheme is unknown, the address cannot be resolved, or a numeric parameter is
     /// invalid.
     pub fn parse(url: &str) -> Result<Self, SetupError> {
         let problem = |problem: String| SetupError::Address {
             url: url.to_owned(),
             problem,
         };
-        let rest = match url.split_once("://") {
-            None => url,
-            Some(("bolt", rest)) => rest,
-            Some((scheme, _)) => {
-                return Err(problem(format!(
-                    "unsupported protocol {scheme}: only bolt is supported"
-                )));
-            }
-        };
+        let (scheme, rest) = url.split_once("://").unwrap_or(("bolt", url));
+        let binding = Binding::from_scheme(scheme).ok_or_else(|| {
+            let known: Vec<&str> = Binding::ALL
+                .iter()
+                .map(|binding| binding.scheme())
+                .collect();
+            problem(format!(
+                "unsupported protocol {scheme}: this program supports {}",
+                known.join(", ")
+            ))
+        })?;
         let (authority, query) = rest.split_once('?').unwrap_or((rest, ""));
         let authority = authority.trim_end_matches('/');
         let mut provider = Self::new(resolve(authority)?);
@@ -70,6 +75,11 @@ impl Provider {
             .filter_map(|pair| pair.split_once('='))
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect();
+        if provider.binding() != binding {
+            provider
+                .attributes
+                .insert(PROTOCOL.to_owned(), scheme.to_owned());
+        }
         let number = |key: &str| match provider.attributes.get(key) {
             None => Ok(None),
             Some(text) => text
@@ -88,6 +98,34 @@ impl Provider {
             provider.warmup_weight = warmup_weight;
         }
         Ok(provider)
+    }
+
+    /// Returns the binding over which the provider is called. It is named by the attribute
+    /// `protocol`, and is Bolt by default.
+    pub fn binding(&self) -> Binding {
+        let scheme = self.attributes.get(PROTOCOL);
+        scheme
+            .and_then(|scheme| Binding::from_scheme(scheme))
+            .unwrap_or(Binding::Bolt)
+    }
+
+    /// Returns true if the provider uses SOFARPC's variant of Triple. The attribute `variant=sofa`
+    /// selects it, and so does `rpcVer`, which SOFARPC puts in every URL that it registers.
+    pub(crate) fn is_sofa(&self) -> bool {
+        let variant = self.attributes.get("variant");
+        variant.map_or_else(
+            || self.attributes.contains_key("rpcVer"),
+            |variant| variant == "sofa",
+        )
+    }
+
+    /// Returns the host and port for an HTTP request.
+    pub(crate) fn authority(&self) -> String {
+        if self.host == self.addr.ip().to_string() {
+            self.addr.to_string()
+        } else {
+            format!("{}:{}", self.host, self.addr.port())
+        }
     }
 
     /// Returns the call timeout that the provider published, if any. Java providers publish 0 if
@@ -131,8 +169,8 @@ mod tests {
     fn malformed_urls_say_what_is_wrong() {
         for (url, problem) in [
             (
-                "dubbo://127.0.0.1:1",
-                "unsupported protocol dubbo: only bolt is supported",
+                "rmi://127.0.0.1:1",
+                "unsupported protocol rmi: this program supports bolt",
             ),
             (
                 "bolt://127.0.0.1:1?weight=heavy",

@@ -4,24 +4,25 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 
 use diwan_bolt::Status;
-use diwan_hessian::{Decode, Decoder, Limits, Throwable};
+use diwan_hessian::{Decode, Decoder, Limits, Throwable, Value};
 use diwan_net::bolt::{CallError, OwnedFrame};
 use diwan_sofarpc::names::codec as code;
 use diwan_sofarpc::{CallResult, read_response};
 
+use super::Body;
 use crate::codec::Codecs;
 use crate::guard::retry_after;
 use crate::{ErrorKind, NoException, RpcError};
 
 /// A call failure, with the provider's address if one was selected.
-pub(super) struct Failure {
-    pub(super) kind: ErrorKind,
-    pub(super) message: String,
+pub(crate) struct Failure {
+    pub(crate) kind: ErrorKind,
+    pub(crate) message: String,
     pub(super) addr: Option<SocketAddr>,
 }
 
 impl Failure {
-    pub(super) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self {
             kind,
             message: message.into(),
@@ -34,7 +35,7 @@ impl Failure {
         self
     }
 
-    pub(super) fn into_error<E>(self, service: &str, method: &str) -> RpcError<E> {
+    pub(crate) fn into_error<E>(self, service: &str, method: &str) -> RpcError<E> {
         RpcError::Failed {
             kind: self.kind,
             service: service.to_owned(),
@@ -44,7 +45,32 @@ impl Failure {
         }
     }
 
-    fn unreadable(error: &dyn Display) -> Self {
+    pub(crate) fn closed(addr: SocketAddr, reason: &dyn Display) -> Self {
+        let reason = reason.to_string();
+        CallError::ConnectionClosed { addr, reason }.into()
+    }
+
+    pub(crate) fn unsendable(problem: &dyn Display) -> Self {
+        CallError::Unsendable(problem.to_string()).into()
+    }
+
+    /// Classifies the error message of a server's framework.
+    pub(crate) fn of_message(message: String) -> Self {
+        // SOFARPC's error codes for an unknown service and an unknown method.
+        let is_missing = ["RPC-020100010", "RPC-020100011"]
+            .iter()
+            .any(|code| message.starts_with(code));
+        let kind = if retry_after(&message).is_some() {
+            ErrorKind::Rejected
+        } else if is_missing {
+            ErrorKind::NotFound
+        } else {
+            ErrorKind::Server
+        };
+        Self::new(kind, message)
+    }
+
+    pub(crate) fn unreadable(error: &dyn Display) -> Self {
         Self::new(
             ErrorKind::Codec,
             format!("failed to decode the response: {error}"),
@@ -85,59 +111,116 @@ impl<T, E> MethodReply<T, E> {
     }
 }
 
-/// Decodes the response to a typed call.
-pub(super) fn read_typed<A, T, E>(
-    frame: &OwnedFrame,
+type DecodeHessian<T> = for<'de> fn(&mut Decoder<'de>) -> diwan_hessian::Result<T>;
+type DecodeContent<T> = fn(&[u8]) -> Result<T, String>;
+
+/// The functions that decode a method's result.
+pub(crate) struct Decoders<T, E> {
+    value: DecodeHessian<T>,
+    exception: DecodeHessian<E>,
+    json: Option<DecodeContent<T>>,
+    protobuf: Option<DecodeContent<T>>,
     limits: Limits,
-    codecs: &Codecs<A, T, E>,
-) -> Result<MethodReply<T, E>, Failure> {
-    let codec = frame.frame().head.codec;
-    let other = |content: &[u8]| match codecs.content(codec) {
-        Some(content_codec) => (content_codec.decode_value)(content),
-        None => Err(format!("unsupported response codec {codec}")),
-    };
-    match &codecs.hessian {
-        Some(hessian) => read(
-            frame,
+}
+
+impl Decoders<Value<'static>, Throwable> {
+    pub(super) fn generic(limits: Limits) -> Self {
+        Self {
+            value: |decoder| decoder.value().map(Value::into_owned),
+            exception: |decoder| Throwable::decode(decoder),
+            json: None,
+            protobuf: None,
             limits,
-            hessian.decode_value,
-            hessian.decode_exception,
-            other,
-        ),
-        None => read(frame, limits, no_hessian, no_hessian, other),
+        }
     }
 }
 
-/// Decodes a response with the given decoders. `other` decodes a value in a codec other than
-/// Hessian.
+impl<T, E> Decoders<T, E> {
+    pub(super) fn typed<A>(codecs: &Codecs<A, T, E>, limits: Limits) -> Self {
+        let hessian = codecs.hessian.as_ref();
+        Self {
+            value: hessian.map_or(no_hessian, |hessian| hessian.decode_value),
+            exception: hessian.map_or(no_hessian, |hessian| hessian.decode_exception),
+            json: codecs.json.as_ref().map(|json| json.decode_value),
+            protobuf: codecs
+                .protobuf
+                .as_ref()
+                .map(|protobuf| protobuf.decode_value),
+            limits,
+        }
+    }
+
+    fn content(&self, codec: u8, content: &[u8]) -> Result<T, String> {
+        match (codec, self.json, self.protobuf) {
+            (code::JSON, Some(decode), _) | (code::PROTOBUF, _, Some(decode)) => decode(content),
+            _ => Err(format!("unsupported response codec {codec}")),
+        }
+    }
+
+    /// Decodes the response of a binding other than Bolt.
+    pub(super) fn body(&self, body: Body) -> Result<MethodReply<T, E>, Failure> {
+        let unreadable = |error: diwan_hessian::Error| Failure::unreadable(&error);
+        match body {
+            Body::Value(dialect, bytes) => {
+                let value = (self.value)(&mut Decoder::with(&bytes, Some(dialect), self.limits));
+                value.map(MethodReply::Value).map_err(unreadable)
+            }
+            Body::Exception(dialect, bytes) => {
+                let open = || Decoder::with(&bytes, Some(dialect), self.limits);
+                let declared = (self.exception)(&mut open()).map(MethodReply::Exception);
+                declared
+                    .or_else(|_| undeclared(&mut open()))
+                    .map_err(unreadable)
+            }
+            Body::Content(codec, bytes) => {
+                let value = match codec {
+                    #[cfg(feature = "rest")]
+                    code::JSON if self.json.is_none() => {
+                        crate::rest::decode_plain(&bytes, self.limits, self.value)
+                    }
+                    _ => self.content(codec, &bytes),
+                };
+                value
+                    .map(MethodReply::Value)
+                    .map_err(|problem| Failure::unreadable(&problem))
+            }
+            Body::Thrown(thrown) => Ok(MethodReply::Thrown(thrown)),
+        }
+    }
+}
+
+fn undeclared<T, E>(decoder: &mut Decoder<'_>) -> diwan_hessian::Result<MethodReply<T, E>> {
+    Throwable::decode(decoder).map(|any| MethodReply::Thrown(Box::new(any)))
+}
+
+/// Decodes a Bolt response.
 pub(super) fn read<T, E>(
     frame: &OwnedFrame,
-    limits: Limits,
-    value: impl for<'de> Fn(&mut Decoder<'de>) -> diwan_hessian::Result<T>,
-    exception: impl for<'de> Fn(&mut Decoder<'de>) -> diwan_hessian::Result<E>,
-    other: impl FnOnce(&[u8]) -> Result<T, String>,
+    decoders: &Decoders<T, E>,
 ) -> Result<MethodReply<T, E>, Failure> {
+    let limits = decoders.limits;
     let frame = frame.frame();
     let is_json = frame.head.codec == code::JSON;
     let mut is_exception = false;
     let declared = read_response(
         &frame,
         limits,
-        value,
+        decoders.value,
         |decoder| {
             is_exception = true;
-            exception(decoder).map(MethodReply::Exception)
+            (decoders.exception)(decoder).map(MethodReply::Exception)
         },
-        |content| other(content).map_err(diwan_sofarpc::Error::Content),
+        |content| {
+            decoders
+                .content(frame.head.codec, content)
+                .map_err(diwan_sofarpc::Error::Content)
+        },
     );
     let answer = match declared {
         // If the exception is not of the declared type, decode it again as a generic `Throwable`.
         Err(_) if is_exception => {
-            let any = |decoder: &mut Decoder<'_>| {
-                Throwable::decode(decoder).map(|any| MethodReply::Thrown(Box::new(any)))
-            };
             let no_content = |_: &[u8]| Err(diwan_sofarpc::Error::Missing("exception"));
-            read_response(&frame, limits, no_hessian, any, no_content)
+            read_response(&frame, limits, no_hessian, undeclared, no_content)
         }
         outcome => outcome,
     };
@@ -150,21 +233,7 @@ pub(super) fn read<T, E>(
             } else {
                 message
             };
-            if retry_after(&message).is_some() {
-                return Err(Failure::new(ErrorKind::Rejected, message));
-            }
-            // SOFARPC's error codes for an unknown service and an unknown method.
-            let missing = ["RPC-020100010", "RPC-020100011"]
-                .iter()
-                .any(|code| message.starts_with(code));
-            Err(Failure::new(
-                if missing {
-                    ErrorKind::NotFound
-                } else {
-                    ErrorKind::Server
-                },
-                message,
-            ))
+            Err(Failure::of_message(message))
         }
         CallResult::Failure { status, message } => Err(status_failure(status, message)),
     }

@@ -1,6 +1,5 @@
 //! Provider selection for each call.
 
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::{Duration, Instant, SystemTime};
@@ -11,7 +10,7 @@ use tokio::time::timeout;
 use super::balance::Balance;
 use super::block_on::on_worker;
 use super::consumer::ConsumerOptions;
-use super::endpoint::{Endpoint, shared_client};
+use super::endpoint::{Endpoint, connect};
 use super::response::Failure;
 use super::{CallInfo, Provider};
 use crate::{ErrorKind, SetupError};
@@ -94,7 +93,7 @@ impl Selection {
         &self,
         options: &ConsumerOptions,
         info: &CallInfo<'_>,
-        target: Option<SocketAddr>,
+        is_wanted: &dyn Fn(&Endpoint) -> bool,
         key: &str,
         tried: &[Arc<Endpoint>],
     ) -> Result<Arc<Endpoint>, Failure> {
@@ -106,7 +105,7 @@ impl Selection {
             return Err(none("no server offers the service"));
         }
         let allowed = |endpoint: &&Arc<Endpoint>| {
-            target.is_none_or(|target| target == endpoint.provider.addr)
+            is_wanted(endpoint)
                 && options
                     .routers
                     .iter()
@@ -235,7 +234,7 @@ impl Selection {
                 {
                     return Ok(kept.clone());
                 }
-                let client = shared_client(provider.addr, &options.connection)?;
+                let client = connect(provider, &options.connection)?;
                 Ok(Arc::new(Endpoint::new(provider.clone(), client)))
             })
             .collect::<Result<Endpoints, SetupError>>()?;

@@ -144,6 +144,14 @@ pub(super) fn provider(data: &str) -> Result<Provider, SetupError> {
         (None, Some(&"13")) => "tr",
         (None, Some(other)) => other,
     };
+    if scheme != "bolt" {
+        return Err(SetupError::Address {
+            url: data.to_owned(),
+            problem: format!(
+                "unsupported protocol {scheme}: a list of Bolt providers was expected"
+            ),
+        });
+    }
     let pairs: Vec<String> = pairs
         .iter()
         .map(|(key, value)| format!("{key}={value}"))

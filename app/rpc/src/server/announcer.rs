@@ -3,6 +3,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::SetupError;
-use crate::client::{Discovery as _, Provider, on_worker};
+use crate::client::{Discovery, Provider, on_worker};
 use crate::registry::{Announcement, Publication, RegistryClient};
 
 /// Timeout for deregistration, after which the server stops anyway. SOFARegistry takes about 2.5 s.
@@ -20,8 +21,50 @@ const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time to wait for a provider list before assuming that there are no other providers.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// A registry in which a server can publish its services.
+pub(crate) trait Registrar: Discovery {
+    /// Publishes a service until the returned value is dropped. Returns `None` if the service does
+    /// not belong in this registry.
+    fn list(
+        &self,
+        service: &str,
+        announcement: &Announcement,
+        addr: SocketAddr,
+    ) -> Result<Option<Box<dyn Listed>>, SetupError>;
+}
+
+/// A published service.
+pub(crate) trait Listed: Send {
+    /// Returns the published host and port.
+    fn place(&self) -> (String, u16);
+
+    /// Deregisters the service. The future returns whether the registry has confirmed that.
+    fn end(self: Box<Self>) -> Pin<Box<dyn Future<Output = bool> + Send>>;
+}
+
+impl Registrar for RegistryClient {
+    fn list(
+        &self,
+        service: &str,
+        announcement: &Announcement,
+        addr: SocketAddr,
+    ) -> Result<Option<Box<dyn Listed>>, SetupError> {
+        Ok(Some(Box::new(self.publish(service, announcement, addr)?)))
+    }
+}
+
+impl Listed for Publication {
+    fn place(&self) -> (String, u16) {
+        self.place()
+    }
+
+    fn end(self: Box<Self>) -> Pin<Box<dyn Future<Output = bool> + Send>> {
+        Box::pin((*self).end())
+    }
+}
+
 pub(super) struct Announcer {
-    registries: Vec<(RegistryClient, Announcement)>,
+    registries: Vec<(Arc<dyn Registrar>, Announcement)>,
     addr: SocketAddr,
     /// `None` once the server is stopping, so that services which become ready later are not
     /// published.
@@ -35,13 +78,16 @@ type Listing = (String, usize);
 #[derive(Default)]
 struct Published {
     listings: Vec<Listing>,
-    publications: BTreeMap<Listing, Publication>,
+    publications: BTreeMap<Listing, Box<dyn Listed>>,
     /// Whether the server has temporarily deregistered its services.
     is_away: bool,
 }
 
 impl Announcer {
-    pub(super) fn new(registries: Vec<(RegistryClient, Announcement)>, addr: SocketAddr) -> Self {
+    pub(super) fn new(
+        registries: Vec<(Arc<dyn Registrar>, Announcement)>,
+        addr: SocketAddr,
+    ) -> Self {
         Self {
             registries,
             addr,
@@ -78,7 +124,9 @@ impl Announcer {
     fn publish(&self, listing: &Listing, published: &mut Published) -> Result<(), SetupError> {
         if let Entry::Vacant(entry) = published.publications.entry(listing.clone()) {
             let (registry, announcement) = &self.registries[listing.1];
-            entry.insert(registry.publish(&listing.0, announcement, self.addr)?);
+            if let Some(listed) = registry.list(&listing.0, announcement, self.addr)? {
+                entry.insert(listed);
+            }
         }
         Ok(())
     }
@@ -120,8 +168,11 @@ impl Announcer {
             let _ = timeout(WITHDRAW_TIMEOUT, left.end()).await;
             return None;
         }
-        self.while_away(|published| self.publish(&listing, published).ok())?;
-        Some(listing.0)
+        let stays = self.while_away(|published| {
+            self.publish(&listing, published).ok()?;
+            Some(published.publications.contains_key(&listing))
+        });
+        stays?.then_some(listing.0)
     }
 
     /// Registers all services again.
@@ -147,7 +198,7 @@ impl Announcer {
         let ends: Vec<_> = published
             .into_iter()
             .flat_map(|published| published.publications.into_values())
-            .map(Publication::end)
+            .map(Listed::end)
             .collect();
         if ends.is_empty() {
             return;

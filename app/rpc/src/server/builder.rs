@@ -1,4 +1,5 @@
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,12 +16,13 @@ use tokio::sync::watch;
 use super::announcer::Announcer;
 use super::blocking::BlockingPool;
 use super::callers::Callers;
-use super::dispatch::{Dispatcher, Entry};
-use super::{HealthCheck, Published, ServerFilter};
-use crate::SetupError;
+use super::{
+    Dispatcher, Dispatchers, Entry, HealthCheck, MethodEntry, Published, Registrar, ServerFilter,
+};
 use crate::client::on_worker;
 use crate::guard::Resources;
 use crate::registry::{Announcement, RegistryClient};
+use crate::{Binding, SetupError};
 
 /// Java's default for `sofa.rpc.server` (`sofastack/sofa-rpc:core/common/.../rpc-config-default.json`).
 const BLOCKING_THREADS_MAX: usize = 200;
@@ -33,12 +35,13 @@ pub struct ServerBuilder {
     addr: String,
     services: Vec<Published>,
     filters: Vec<Arc<dyn ServerFilter>>,
+    bindings: BTreeSet<Binding>,
     protocols: Vec<Arc<dyn Protocol>>,
     options: ServerOptions,
     session: SessionOptions,
     hessian: Limits,
     blocking_threads_max: usize,
-    registries: Vec<(RegistryClient, Announcement)>,
+    registries: Vec<(Arc<dyn Registrar>, Announcement)>,
 }
 
 impl ServerBuilder {
@@ -51,8 +54,23 @@ impl ServerBuilder {
 
     /// Also registers the services in `registry`. Each service is registered once its health checks
     /// pass, and deregistered when [`Server::stop`] begins.
-    pub fn register(mut self, registry: &RegistryClient, announcement: Announcement) -> Self {
-        self.registries.push((registry.clone(), announcement));
+    pub fn register(self, registry: &RegistryClient, announcement: Announcement) -> Self {
+        self.register_in(Arc::new(registry.clone()), announcement)
+    }
+
+    pub(crate) fn register_in(
+        mut self,
+        registry: Arc<dyn Registrar>,
+        announcement: Announcement,
+    ) -> Self {
+        self.registries.push((registry, announcement));
+        self
+    }
+
+    /// Also serves the services over `bindings`, on the same port. Bolt is always served. The first
+    /// bytes of a connection determine its binding.
+    pub fn bindings(mut self, bindings: &[Binding]) -> Self {
+        self.bindings.extend(bindings);
         self
     }
 
@@ -86,7 +104,7 @@ impl ServerBuilder {
         self
     }
 
-    /// Sets the Bolt session options, such as the frame size limit.
+    /// Sets the session options. The frame size limit applies to the requests of every binding.
     pub fn session(mut self, session: SessionOptions) -> Self {
         self.session = session;
         self
@@ -136,26 +154,12 @@ impl ServerBuilder {
 
         let filters: Arc<[Arc<dyn ServerFilter>]> = self.filters.into();
         let blocking = BlockingPool::new(self.blocking_threads_max);
-        let limits = self.hessian;
-        let make = move || -> Rc<dyn Handler> {
-            let services = published.iter().map(|(name, ready, published)| {
-                let methods = published.service.descriptor().methods;
-                let resources = methods.iter().map(|method| {
-                    let signatures = method.signatures.iter().map(|signature| &**signature);
-                    let nobody = "";
-                    let resources =
-                        Resources::new(Side::Provider, name, method.name, signatures, nobody);
-                    Callers::new(method.name, resources)
-                });
-                Entry {
-                    name: name.clone(),
-                    ready: ready.clone(),
-                    callers: resources.collect(),
-                    methods: methods
-                        .into_iter()
-                        .zip(published.service.worker())
-                        .collect(),
-                }
+        let (limits, session) = (self.hessian, self.session);
+        let dispatchers: Dispatchers = Arc::new(move || {
+            let services = published.iter().map(|(name, ready, published)| Entry {
+                name: name.clone(),
+                ready: ready.clone(),
+                methods: methods(name, published),
             });
             Rc::new(Dispatcher {
                 services: services.collect(),
@@ -163,10 +167,29 @@ impl ServerBuilder {
                 filters: filters.clone(),
                 blocking: blocking.clone(),
                 limits,
+                request_bytes_max: session.frame_bytes_max,
             })
+        });
+        let protocol = |binding: &Binding| -> Arc<dyn Protocol> {
+            let dispatchers = dispatchers.clone();
+            match binding {
+                Binding::Bolt => {
+                    Bolt::new(Arc::new(move || dispatchers() as Rc<dyn Handler>), session)
+                }
+                #[cfg(feature = "dubbo")]
+                Binding::Dubbo => Arc::new(crate::dubbo::Dubbo(dispatchers)),
+                #[cfg(feature = "triple")]
+                Binding::Triple => Arc::new(crate::triple::Triple(dispatchers)),
+                #[cfg(feature = "rest")]
+                Binding::Rest => Arc::new(crate::rest::Rest(dispatchers)),
+            }
         };
-        let mut protocols: Vec<Arc<dyn Protocol>> = vec![Bolt::new(Arc::new(make), self.session)];
-        protocols.extend(self.protocols);
+        let protocols = self
+            .bindings
+            .iter()
+            .map(protocol)
+            .chain(self.protocols)
+            .collect();
         let net =
             NetServer::start(addr, protocols, self.options).map_err(|error| SetupError::Io {
                 addr: addr.to_string(),
@@ -187,6 +210,32 @@ impl ServerBuilder {
     }
 }
 
+/// Creates the methods of the service `name` for the current worker.
+fn methods(name: &str, published: &Published) -> Vec<MethodEntry> {
+    let descriptors = published.service.descriptor().methods;
+    let methods = descriptors.into_iter().zip(published.service.worker());
+    let entries = methods.map(|(descriptor, worker)| {
+        let signatures = || descriptor.signatures.iter().map(|signature| &**signature);
+        let anonymous = "";
+        let resources = Resources::new(
+            Side::Provider,
+            name,
+            descriptor.name,
+            signatures(),
+            anonymous,
+        );
+        MethodEntry {
+            #[cfg(feature = "dubbo")]
+            jvm_descriptor: diwan_dubbo::descriptor(signatures()),
+            callers: Callers::new(descriptor.name, resources),
+            info: worker.info(),
+            descriptor,
+            worker,
+        }
+    });
+    entries.collect()
+}
+
 /// A running server. Dropping it stops it immediately. Use [`stop`](Self::stop) to let in-flight
 /// requests finish.
 pub struct Server {
@@ -203,6 +252,7 @@ impl Server {
             addr: addr.into(),
             services: Vec::new(),
             filters: Vec::new(),
+            bindings: BTreeSet::from([Binding::Bolt]),
             protocols: Vec::new(),
             options: ServerOptions::default(),
             session: SessionOptions::default(),

@@ -1,170 +1,213 @@
-//! The path of a request through the server.
+//! The path of a request through the server, for every binding: lookup, filters, guard rules and
+//! the method.
 
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Duration;
 
-use diwan_bolt::{Kind, Status, write_entry};
-use diwan_hessian::{Decoder, Limits};
-use diwan_net::bolt::{Handler, Incoming as BoltIncoming};
-use diwan_sofarpc::{Error, Request};
+use diwan_hessian::{Decoder, Dialect, Limits};
 
 use super::blocking::BlockingPool;
 use super::callers::Callers;
-use super::method::{Watched, deserialization_failed, send_failure};
+use super::finish::Watched;
 use super::{
-    Arguments, Finish, Incoming, MethodDescriptor, MethodWorker, RequestInfo, ServerFilter,
+    Arguments, Finish, Incoming, MethodDescriptor, MethodWorker, Rejection, RequestInfo,
+    ServerFilter,
 };
-use crate::Context;
-use crate::guard::{message, read_arguments};
-use crate::phase_timings::PhaseTimings;
-
-/// Size of the fixed header of a Bolt request frame.
-const REQUEST_HEAD_BYTES: usize = 22;
+use crate::binding::ServiceKey;
+use crate::codec::MethodInfo;
+use crate::guard::{self, message, read_arguments};
 
 /// A published service on one worker.
-pub(super) struct Entry {
-    pub(super) name: String,
-    pub(super) ready: Arc<AtomicBool>,
-    pub(super) methods: Vec<(MethodDescriptor, Rc<dyn MethodWorker>)>,
-    /// Guard resources and metrics of each method.
-    pub(super) callers: Vec<Callers>,
+pub(crate) struct Entry {
+    pub(crate) name: String,
+    pub(crate) ready: Arc<AtomicBool>,
+    pub(crate) methods: Vec<MethodEntry>,
+}
+
+/// A method of a published service on one worker.
+pub(crate) struct MethodEntry {
+    pub(crate) descriptor: MethodDescriptor,
+    pub(crate) info: MethodInfo,
+    /// The parameter types as Dubbo2 sends them.
+    #[cfg(feature = "dubbo")]
+    pub(crate) jvm_descriptor: String,
+    pub(super) worker: Rc<dyn MethodWorker>,
+    /// Guard resources and metrics.
+    pub(super) callers: Callers,
 }
 
 /// Routes each request to its method. Each worker has its own dispatcher.
-pub(super) struct Dispatcher {
+pub(crate) struct Dispatcher {
     /// Sorted by name.
-    pub(super) services: Vec<Entry>,
+    pub(crate) services: Vec<Entry>,
     /// Index of the most recently requested service, which is usually also the next one.
     pub(super) last: Cell<usize>,
     pub(super) filters: Arc<[Arc<dyn ServerFilter>]>,
     pub(super) blocking: BlockingPool,
-    pub(super) limits: Limits,
+    pub(crate) limits: Limits,
+    /// Maximum size of a request, or of one message of a stream.
+    pub(crate) request_bytes_max: usize,
 }
 
-impl Handler for Dispatcher {
-    fn request(&self, incoming: BoltIncoming<'_>) {
-        let BoltIncoming {
-            frame,
-            mut responder,
-            ..
-        } = incoming;
-        let now = responder.connection().now();
-        let mut timings = PhaseTimings::begin(|| "".into());
-        let mut decoder = Decoder::with(frame.content, None, self.limits);
-        let request = match Request::read(&frame, &mut decoder) {
-            Ok(request) => request,
-            // No handler exists for requests of this class.
-            Err(Error::Class { found, .. }) => {
-                let message = format!("No user processor found for request: {found}");
-                return send_failure(&mut responder, Status::ServerException, &message);
-            }
-            Err(error) => {
-                let message = deserialization_failed(&error.to_string());
-                return send_failure(&mut responder, Status::ServerDeserialException, &message);
-            }
-        };
+/// Creates a dispatcher on the current worker.
+pub(crate) type Dispatchers = Arc<dyn Fn() -> Rc<Dispatcher> + Send + Sync>;
 
-        let timeout_ms = match frame.head.kind {
-            Kind::Request { timeout_ms } if timeout_ms > 0 => Some(timeout_ms as u64),
-            _ => None,
-        };
-        let remain_ms = request
-            .deadline_remain_ms
-            .map(|remain| remain.max(0) as u64);
-        let deadline = [timeout_ms, remain_ms]
-            .into_iter()
-            .flatten()
-            .min()
-            .map(|ms| now + Duration::from_millis(ms));
-        let mut header = Cow::Borrowed(frame.header);
-        for (key, value) in &request.trace {
-            write_entry(header.to_mut(), key, value);
-        }
-        let context = Context::new(&header, now, deadline);
-        timings.end(|details| &mut details.deserialization);
-        timings.tell(|details| {
-            details.queue = Some(now.elapsed());
-            details.invoke_type = context.entry("type").unwrap_or("sync").to_owned().into();
-            let parts = [frame.class, frame.header, frame.content].map(<[u8]>::len);
-            details.request_bytes = Some(REQUEST_HEAD_BYTES + parts.iter().sum::<usize>());
-        });
-        let mut finish = Finish {
-            responder,
-            timings,
-            context: Some(context),
-            watched: None,
-            guarded: None,
-            wait: None,
-        };
+/// The names that a request contains, and the result of looking them up.
+pub(crate) struct Target<'a> {
+    /// Unique name of the service.
+    pub(crate) service: Cow<'a, str>,
+    pub(crate) method: &'a str,
+    pub(crate) has_service: bool,
+    /// The method, and whether its parameter types matched exactly.
+    pub(crate) found: Option<(&'a MethodEntry, bool)>,
+}
 
-        if let Err(refusal) = self.before(&request, &mut finish) {
-            return finish.error(&refusal);
+impl<'a> Target<'a> {
+    /// Describes a request for the service `key`, which resolved to `entry`.
+    pub(crate) fn new(
+        key: ServiceKey<'_>,
+        entry: Option<&'a Entry>,
+        method: &'a str,
+        found: Option<(&'a MethodEntry, bool)>,
+    ) -> Self {
+        Self {
+            service: entry.map_or_else(|| key.unique_name().into(), |entry| (&entry.name).into()),
+            // Filters must see the declared name, however the request spelled it.
+            method: found.map_or(method, |(found, _)| found.descriptor.name),
+            has_service: entry.is_some(),
+            found,
         }
-        finish.timings.end(|details| &mut details.filters);
-        // The error codes and wording are SOFARPC's
-        // (`sofastack/sofa-rpc:.../log-codes.properties`).
-        let Some(entry) = self.find_service(&request.service) else {
-            return finish.error(&format!(
-                "RPC-020100010: RPC cannot find service: [{}] ",
-                request.service
-            ));
-        };
-        match find_method(&entry.methods, &request) {
-            Some((place, is_exact)) => {
-                let caller = finish.context.as_ref().and_then(|context| context.caller());
-                let resources = entry.callers[place].of(caller.unwrap_or_default());
-                let count = request.signatures.as_ref().map(|known| known.len());
-                let looked_at = match count.filter(|_| resources.look_at_arguments()) {
-                    Some(count) => {
-                        let mut reader = Decoder::with(frame.content, None, self.limits);
-                        // Skip to the arguments. This cannot fail, because the same bytes were
-                        // parsed above.
-                        let _ = Request::read(&frame, &mut reader);
-                        read_arguments(count, &mut reader)
-                    }
-                    None => Default::default(),
-                };
-                if let Err(refused) = finish.enter(resources, looked_at, now) {
-                    return finish.error(&message(&refused));
-                }
-                let method = &entry.methods[place].1;
-                let unmatched = (!is_exact).then(|| no_such_method(&request));
-                let arguments = match request.signatures {
-                    Some(_) => Arguments::Hessian(&mut decoder),
-                    None => Arguments::Other {
-                        codec: frame.head.codec,
-                        content: frame.content,
-                    },
-                };
-                let blocking = &self.blocking;
-                method.clone().call(Incoming {
-                    arguments,
-                    finish,
-                    blocking,
-                    unmatched,
-                });
-            }
-            None => finish.error(&no_such_method(&request)),
+    }
+
+    /// Returns the error message, with SOFARPC's codes and wording
+    /// (`sofastack/sofa-rpc:.../log-codes.properties`).
+    pub(crate) fn not_found(&self) -> String {
+        let (service, method) = (&self.service, self.method);
+        if self.has_service {
+            format!("RPC-020100011: Cannot find invoke method: [{method}], service: [{service}] ")
+        } else {
+            format!("RPC-020100010: RPC cannot find service: [{service}] ")
         }
     }
 }
 
+impl Entry {
+    pub(crate) fn is_ready(&self) -> bool {
+        self.ready.load(Relaxed)
+    }
+
+    pub(crate) fn find_by_name(&self, name: &str) -> Option<&MethodEntry> {
+        self.methods
+            .iter()
+            .find(|method| method.descriptor.name == name)
+    }
+
+    /// Finds a method, and returns whether its parameter types matched exactly. Falls back to
+    /// matching the name and argument count, because non-Java clients cannot always supply Java
+    /// types.
+    #[inline]
+    pub(crate) fn find_method(
+        &self,
+        name: &str,
+        count: usize,
+        is_exact: impl Fn(&MethodEntry) -> bool,
+    ) -> Option<(&MethodEntry, bool)> {
+        let mut guess = None;
+        for method in &self.methods {
+            if method.descriptor.name == name && method.descriptor.signatures.len() == count {
+                if is_exact(method) {
+                    return Some((method, true));
+                }
+                guess.get_or_insert((method, false));
+            }
+        }
+        guess
+    }
+}
+
 impl Dispatcher {
-    fn before(&self, request: &Request<'_>, finish: &mut Finish) -> Result<(), String> {
+    /// Runs a request. `for_rules` decodes its arguments, if a guard rule needs them.
+    #[inline]
+    pub(crate) fn dispatch(
+        &self,
+        target: &Target<'_>,
+        arguments: Arguments<'_, '_>,
+        for_rules: impl FnOnce() -> guard::Arguments,
+        mut finish: Finish,
+    ) {
+        if let Err(message) = self.before(target, &mut finish) {
+            return finish.reject(Rejection::Filter, &message);
+        }
+        finish.timings.end(|details| &mut details.filters);
+        let Some((method, is_exact)) = target.found else {
+            return finish.reject(Rejection::NotFound, &target.not_found());
+        };
+        let caller = finish.context.as_ref().and_then(|context| context.caller());
+        let resources = method.callers.of(caller.unwrap_or_default());
+        let looked_at = resources.look_at_arguments().then(for_rules);
+        let now = finish.reply().connection().now();
+        if let Err(refused) = finish.enter(resources, looked_at.unwrap_or_default(), now) {
+            return finish.reject(Rejection::Limit, &message(&refused));
+        }
+        method.worker.clone().call(Incoming {
+            arguments,
+            finish,
+            blocking: &self.blocking,
+            unmatched: (!is_exact).then(|| target.not_found()),
+        });
+    }
+
+    /// Runs a request whose arguments are consecutive Hessian values. They may lack their Java
+    /// classes if `are_plain` is set.
+    pub(crate) fn dispatch_hessian(
+        &self,
+        target: &Target<'_>,
+        (arguments, dialect): (&[u8], Dialect),
+        are_plain: bool,
+        finish: Finish,
+    ) {
+        let open = || Decoder::with(arguments, Some(dialect), self.limits);
+        let mut decoder = open();
+        if are_plain {
+            decoder.accept_plain_values();
+        }
+        let count = target
+            .found
+            .map_or(0, |(method, _)| method.descriptor.signatures.len());
+        let for_rules = || read_arguments(count, &mut open());
+        self.dispatch(target, Arguments::Hessian(&mut decoder), for_rules, finish);
+    }
+
+    /// Runs a request whose arguments are in a codec other than Hessian.
+    pub(crate) fn dispatch_content(
+        &self,
+        target: &Target<'_>,
+        codec: u8,
+        content: &[u8],
+        finish: Finish,
+    ) {
+        self.dispatch(
+            target,
+            Arguments::Other { codec, content },
+            Default::default,
+            finish,
+        );
+    }
+
+    fn before(&self, target: &Target<'_>, finish: &mut Finish) -> Result<(), String> {
         if self.filters.is_empty() {
             return Ok(());
         }
+        let remote = finish.remote();
         let Some(context) = &finish.context else {
             return Ok(());
         };
-        let remote = finish.responder.connection().remote();
         let info = RequestInfo {
-            service: &request.service,
-            method: &request.method,
+            service: &target.service,
+            method: target.method,
             remote,
             context,
         };
@@ -173,15 +216,16 @@ impl Dispatcher {
         }
         finish.watched = Some(Box::new(Watched {
             filters: self.filters.clone(),
-            service: request.service.to_string(),
-            method: request.method.to_string(),
+            service: target.service.to_string(),
+            method: target.method.to_owned(),
             remote,
-            began: finish.responder.connection().now(),
+            began: finish.reply().connection().now(),
         }));
         Ok(())
     }
 
-    fn find_service(&self, name: &str) -> Option<&Entry> {
+    /// Finds a ready service by its unique name.
+    pub(super) fn find_service(&self, name: &str) -> Option<&Entry> {
         let last = self.services.get(self.last.get())?;
         let entry = if last.name == name {
             last
@@ -193,42 +237,36 @@ impl Dispatcher {
             self.last.set(index);
             &self.services[index]
         };
-        entry.ready.load(Relaxed).then_some(entry)
+        entry.is_ready().then_some(entry)
     }
-}
 
-fn no_such_method(request: &Request<'_>) -> String {
-    format!(
-        "RPC-020100011: Cannot find invoke method: [{}], service: [{}] ",
-        request.method, request.service
-    )
-}
+    /// Returns the services of an interface, with the parts of their names.
+    pub(crate) fn services_of<'s>(
+        &'s self,
+        interface: &str,
+    ) -> impl Iterator<Item = (ServiceKey<'s>, &'s Entry)> {
+        let first = self
+            .services
+            .partition_point(|entry| entry.name.as_str() < interface);
+        self.services[first..]
+            .iter()
+            .take_while(move |entry| entry.name.starts_with(interface))
+            .map(|entry| (ServiceKey::parse(&entry.name), entry))
+            .filter(move |(key, _)| key.interface == interface)
+    }
 
-/// Finds a method and returns its index and whether the signature matched exactly. Falls back to
-/// matching the name and argument count, because non-Java clients cannot always supply Java types.
-fn find_method(
-    methods: &[(MethodDescriptor, Rc<dyn MethodWorker>)],
-    request: &Request<'_>,
-) -> Option<(usize, bool)> {
-    let named = || {
-        let descriptors = methods.iter().map(|(descriptor, _)| descriptor).enumerate();
-        descriptors.filter(|(_, descriptor)| descriptor.name == request.method)
-    };
-    let Some(signatures) = &request.signatures else {
-        // Other codecs carry no signatures, so method names must be unique.
-        return named().next().map(|(place, _)| (place, true));
-    };
-    let exact = |descriptor: &MethodDescriptor| {
-        descriptor.signatures.len() == signatures.len()
-            && descriptor
-                .signatures
-                .iter()
-                .zip(signatures)
-                .all(|(ours, theirs): (&Cow<'_, str>, _)| ours == theirs)
-    };
-    let guess = || named().find(|(_, descriptor)| descriptor.signatures.len() == signatures.len());
-    match named().find(|(_, descriptor)| exact(descriptor)) {
-        Some((place, _)) => Some((place, true)),
-        None => guess().map(|(place, _)| (place, false)),
+    /// Finds a ready service. A request without a version also matches the only version of its
+    /// interface and group, because plain gRPC and HTTP clients send none.
+    pub(crate) fn find_by_key(&self, wanted: ServiceKey<'_>) -> Option<&Entry> {
+        let (mut other, mut others) = (None, 0);
+        for (key, entry) in self.services_of(wanted.interface) {
+            if key == wanted {
+                return entry.is_ready().then_some(entry);
+            }
+            if key.group == wanted.group {
+                (other, others) = (Some(entry), others + 1);
+            }
+        }
+        other.filter(|entry| wanted.version.is_none() && others == 1 && entry.is_ready())
     }
 }

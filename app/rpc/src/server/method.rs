@@ -2,34 +2,19 @@ use std::cell::RefCell;
 use std::fmt::Display;
 use std::future::{Future, poll_fn};
 use std::marker::PhantomData;
-use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll, Waker};
-use std::time::Duration;
 
-use diwan_bolt::{FrameTooLarge, FrameWriter, Status};
-use diwan_guard::Refused;
 use diwan_hessian::Decoder;
-use diwan_net::bolt::Responder;
-use diwan_sofarpc::names::{RESPONSE_CLASS, SERVER_EXCEPTION_CLASS, codec as code};
-use diwan_sofarpc::{
-    write_entries, write_error, write_exception, write_failure, write_message, write_value,
-};
-use tokio::time::Instant;
+use diwan_sofarpc::names::codec as code;
 
 use super::blocking::{BlockingPool, Ran};
-use super::{Outcome, RequestInfo, ServerFilter};
+use super::{Finish, Payload, Rejection};
 use crate::Context;
-use crate::codec::Codecs;
-use crate::guard::{self, Guarded, Resources, Shared, message};
-use crate::phase_timings::PhaseTimings;
-use crate::trace;
+use crate::codec::{Codecs, MethodInfo};
 
-/// Size of the fixed header of a Bolt response frame.
-const RESPONSE_HEAD_BYTES: usize = 20;
 /// Maximum number of future allocations kept for reuse, per method and worker.
 const SPARE_SLOTS_MAX: usize = 256;
 
@@ -62,157 +47,11 @@ pub enum Arguments<'r, 'a> {
 pub trait MethodWorker {
     /// Decodes the arguments, runs the method and sends the response.
     fn call(self: Rc<Self>, incoming: Incoming<'_, '_>);
-}
 
-/// Sends the response to a request and notifies the filters.
-pub struct Finish {
-    pub(super) responder: Responder,
-    pub(super) context: Option<Arc<Context>>,
-    pub(super) timings: PhaseTimings,
-    pub(super) watched: Option<Box<Watched>>,
-    /// The call's state in the rate limits and circuit breakers.
-    pub(super) guarded: Option<Guarded<Shared<Rc<Resources>>>>,
-    /// Queueing delay before the method may start.
-    pub(super) wait: Option<Duration>,
-}
-
-/// Request details for the filters' `after` hooks. Allocated only if there are filters.
-pub(super) struct Watched {
-    pub(super) filters: Arc<[Arc<dyn ServerFilter>]>,
-    pub(super) service: String,
-    pub(super) method: String,
-    pub(super) remote: SocketAddr,
-    pub(super) began: Instant,
-}
-
-impl Finish {
-    /// Checks the request against the rate limits and circuit breakers.
-    pub(super) fn enter(
-        &mut self,
-        resources: Rc<Resources>,
-        arguments: guard::Arguments,
-        now: Instant,
-    ) -> Result<(), Refused> {
-        // Most resources have no rules.
-        let context = self.context.as_ref().filter(|_| resources.have_rules());
-        let caller = context.and_then(|context| context.caller());
-        let began_ns = diwan_call::at_ns(now.into_std());
-        let guarded = Guarded::new(Shared(resources), true, caller, began_ns);
-        let mut guarded = guarded.with_arguments(arguments);
-        match guarded.ask(began_ns) {
-            Ok(wait) => self.wait = wait,
-            Err(refused) => {
-                let remote = self.responder.connection().remote();
-                trace::refused_by_server(self.context.as_deref(), &guarded, remote);
-                return Err(refused);
-            }
-        }
-        self.guarded = Some(guarded);
-        Ok(())
+    #[doc(hidden)]
+    fn info(&self) -> MethodInfo {
+        MethodInfo::default()
     }
-
-    /// Waits while a guard rule queues the call.
-    async fn until_it_may_begin(&mut self) -> Result<(), Refused> {
-        while let Some(wait) = self.wait.take() {
-            tokio::time::sleep(wait).await;
-            if let Some(guarded) = &mut self.guarded {
-                self.wait = guarded.ask(diwan_call::now_ns())?;
-            }
-        }
-        Ok(())
-    }
-
-    fn answer(
-        &mut self,
-        outcome: Outcome,
-        write: impl FnOnce(&mut FrameWriter<'_>) -> Result<(), String>,
-    ) {
-        let mut problem = None;
-        let (class, timings) = (RESPONSE_CLASS.as_bytes(), &mut self.timings);
-        timings.end(|details| &mut details.method);
-        let sent = self.responder.send(Status::Success, class, |writer| {
-            let before = writer.content().len();
-            problem = write(writer).err();
-            let bytes = writer.content().len() - before + class.len() + RESPONSE_HEAD_BYTES;
-            timings.end(|details| &mut details.serialization);
-            timings.tell(|details| details.response_bytes = Some(bytes));
-        });
-        match sent {
-            Ok(()) if problem.is_none() => self.report(outcome),
-            Ok(()) => self.report(Outcome::Failed),
-            Err(FrameTooLarge { part, bytes, .. }) => {
-                self.fail(
-                    Status::ServerSerialException,
-                    &format!("the response's {part} of {bytes} bytes is too large"),
-                );
-            }
-        }
-    }
-
-    /// Responds with a framework error, which sets `isError` instead of carrying an exception.
-    pub(super) fn error(&mut self, message: &str) {
-        log_refusal(&self.responder, message);
-        let codec = self.responder.head().codec;
-        self.answer(Outcome::Failed, |writer| {
-            match codec {
-                code::HESSIAN2 => write_error(writer, message),
-                code::JSON => write_message(writer, &serde_json::Value::from(message).to_string()),
-                _ => write_message(writer, message),
-            }
-            Ok(())
-        });
-    }
-
-    /// Responds with a Bolt error status and an `RpcServerException`. The exception is always
-    /// Hessian, regardless of the request's codec.
-    pub(super) fn fail(&mut self, status: Status, message: &str) {
-        send_failure(&mut self.responder, status, message);
-        self.report(Outcome::Failed);
-    }
-
-    fn busy(&mut self) {
-        self.responder.send_busy();
-        self.report(Outcome::Failed);
-    }
-
-    fn report(&mut self, outcome: Outcome) {
-        if let Some(mut guarded) = self.guarded.take() {
-            guarded.has_failed = outcome != Outcome::Value;
-            let remote = self.responder.connection().remote();
-            let timings = std::mem::take(&mut self.timings);
-            trace::ended_at_server(self.context.as_deref(), guarded, outcome, remote, timings);
-        }
-        let (Some(watched), Some(context)) = (self.watched.take(), &self.context) else {
-            return;
-        };
-        let request = RequestInfo {
-            service: &watched.service,
-            method: &watched.method,
-            remote: watched.remote,
-            context,
-        };
-        for filter in watched.filters.iter() {
-            filter.after(&request, outcome, watched.began.elapsed());
-        }
-    }
-}
-
-/// Responds with an `RpcServerException`, which is always Hessian, regardless of the request's
-/// codec.
-pub(super) fn send_failure(responder: &mut Responder, status: Status, message: &str) {
-    log_refusal(responder, message);
-    responder.use_codec(code::HESSIAN2);
-    let sent = responder.send(status, SERVER_EXCEPTION_CLASS.as_bytes(), |writer| {
-        write_failure(writer, message)
-    });
-    if sent.is_err() {
-        responder.send_status(status);
-    }
-}
-
-fn log_refusal(responder: &Responder, message: &str) {
-    let (remote, id) = (responder.connection().remote(), responder.head().id);
-    tracing::debug!(%remote, id, message, "rejected a request");
 }
 
 /// Output of a method's future. Using a trait avoids wrapping async methods in another future,
@@ -303,6 +142,10 @@ where
     F: Fn(A, &BlockingPool) -> Fut + 'static,
     Fut: Future<Output: Ended<T, E>> + 'static,
 {
+    fn info(&self) -> MethodInfo {
+        self.codecs.info()
+    }
+
     fn call(self: Rc<Self>, incoming: Incoming<'_, '_>) {
         let Incoming {
             arguments,
@@ -341,22 +184,18 @@ where
         if let Err(problem) = read {
             self.keep(slot);
             return match unmatched {
-                Some(message) => finish.error(&message),
-                None => finish.fail(
-                    Status::ServerDeserialException,
-                    &deserialization_failed(&problem),
-                ),
+                Some(message) => finish.reject(Rejection::NotFound, &message),
+                None => finish.reject(Rejection::BadRequest, &problem),
             };
         }
         if let Poll::Ready(output) = &first {
             self.keep(slot);
             return self.finish(output.as_ref(), finish);
         }
-        finish.responder.defer();
+        finish.reply().defer();
         tokio::task::spawn_local(async move {
-            if let Err(refused) = finish.until_it_may_begin().await {
-                self.keep(slot);
-                return finish.error(&message(&refused));
+            if !finish.until_it_may_begin().await {
+                return self.keep(slot);
             }
             let output =
                 poll_fn(|cx| Context::lend(&mut finish.context, || poll(&mut slot, cx))).await;
@@ -405,51 +244,34 @@ impl<A, T, E: Display, F, Fut> Method<A, T, E, F, Fut> {
 
     /// Sends the method's result as the response. `output` is `None` if the method panicked.
     fn finish<O: Ended<T, E>>(&self, output: Option<&O>, mut finish: Finish) {
-        let codec = finish.responder.head().codec;
-        let entries = finish
-            .context
+        let codec = finish.reply().codec();
+        let hessian = self
+            .codecs
+            .hessian
             .as_ref()
-            .map(|context| context.take_answered())
-            .unwrap_or_default();
+            .filter(|_| codec == code::HESSIAN2);
         match output.map_or(Err(NoResult::Panicked), Ended::result) {
-            Err(NoResult::Busy) => finish.busy(),
-            Err(NoResult::Panicked) => {
-                let (remote, id) = (
-                    finish.responder.connection().remote(),
-                    finish.responder.head().id,
+            Err(NoResult::Busy) => {
+                finish.reject(
+                    Rejection::Busy,
+                    "all threads for blocking methods are in use",
                 );
-                tracing::error!(%remote, id, "a method panicked");
-                finish.error("the method panicked");
             }
-            Ok(Ok(value)) => match (&self.codecs.hessian, self.codecs.content(codec)) {
-                (Some(hessian), _) if codec == code::HESSIAN2 => {
-                    finish.answer(Outcome::Value, |writer| {
-                        write_value(writer, (hessian.encode_value)(value), &entries);
-                        Ok(())
-                    })
-                }
+            Err(NoResult::Panicked) => {
+                tracing::error!(remote = %finish.remote(), "a method panicked");
+                finish.reject(Rejection::Panic, "the method panicked");
+            }
+            Ok(Ok(value)) => match (hessian, self.codecs.content(codec)) {
+                (Some(hessian), _) => finish.value(Payload::Hessian((hessian.encode_value)(value))),
                 (_, Some(content)) => match (content.encode_value)(value) {
-                    Ok(bytes) => finish.answer(Outcome::Value, |writer| {
-                        write_entries(writer, &entries);
-                        writer.content().extend_from_slice(&bytes);
-                        Ok(())
-                    }),
-                    Err(problem) => finish.fail(Status::ServerSerialException, &problem),
+                    Ok(bytes) => finish.value(Payload::Content(&bytes)),
+                    Err(problem) => finish.reject(Rejection::Unencodable, &problem),
                 },
-                _ => finish.fail(Status::ServerSerialException, &unsupported(codec)),
+                _ => finish.reject(Rejection::Unencodable, &unsupported(codec)),
             },
             Ok(Err(exception)) => {
-                trace::has_thrown(finish.context.as_deref(), exception);
-                match &self.codecs.hessian {
-                    Some(hessian) if codec == code::HESSIAN2 => {
-                        finish.answer(Outcome::Exception, |writer| {
-                            let exception = (hessian.encode_exception)(exception);
-                            write_exception(writer, exception, &entries);
-                            Ok(())
-                        })
-                    }
-                    _ => finish.error(&exception.to_string()),
-                }
+                let encoded = hessian.map(|hessian| (hessian.encode_exception)(exception));
+                finish.exception(encoded, exception);
             }
         }
     }
@@ -457,13 +279,4 @@ impl<A, T, E: Display, F, Fut> Method<A, T, E, F, Fut> {
 
 fn unsupported(codec: u8) -> String {
     format!("codec {codec} is not supported by this method")
-}
-
-/// Formats a deserialization error in SOFABolt's wording
-/// (`sofastack/sofa-bolt:com/alipay/remoting/rpc/RpcCommandFactory.java`).
-pub(super) fn deserialization_failed(problem: &str) -> String {
-    format!(
-        "[Server]OriginErrorMsg: com.alipay.remoting.exception.DeserializationException: {problem}. \
-         AdditionalErrorMsg: null"
-    )
 }

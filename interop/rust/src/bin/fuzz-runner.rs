@@ -41,6 +41,8 @@ enum Feed {
     Journal,
     /// ZooKeeper packets.
     ZooKeeper,
+    /// Streams of Triple messages.
+    Triple,
     /// Dubbo frames.
     Dubbo,
     /// Configurations of the network proxy.
@@ -91,7 +93,7 @@ enum Feed {
     Backups,
 }
 
-const TARGETS: [Target; 37] = [
+const TARGETS: [Target; 38] = [
     Target {
         name: "sharding",
         run: diwan_sharding::fuzz::fuzz_all,
@@ -166,6 +168,11 @@ const TARGETS: [Target; 37] = [
         name: "values",
         run: diwan_config::fuzz::fuzz_values,
         feed: Feed::Values,
+    },
+    Target {
+        name: "triple",
+        run: diwan_triple::fuzz::fuzz_stream,
+        feed: Feed::Triple,
     },
     Target {
         name: "dubbo",
@@ -456,6 +463,7 @@ fn corpus(feed: Feed, frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
         Feed::Nodes => return diwan_registry::fuzz::nodes_seeds(),
         Feed::Journal => return diwan_registry::fuzz::journal_seeds(),
         Feed::ZooKeeper => return diwan_zookeeper::fuzz::seeds(),
+        Feed::Triple => return diwan_triple::fuzz::seeds(),
         Feed::Dubbo => return diwan_dubbo::fuzz::seeds(),
         Feed::Nacos => return diwan_nacos::fuzz::seeds(),
         Feed::MySql => return diwan_mysql::fuzz::seeds(),

@@ -20,6 +20,12 @@ struct Arguments {
     /// Skip these cases.
     #[arg(long, value_delimiter = ',')]
     skip: Vec<String>,
+    /// Scheme of the server's URL.
+    #[arg(long, default_value = "bolt")]
+    scheme: String,
+    /// Use SOFARPC's variant of Triple.
+    #[arg(long)]
+    sofa: bool,
     /// Seed for the random arguments.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -32,7 +38,12 @@ async fn main() -> ExitCode {
     if let Err(error) = tracer.connect_by_environment("guest") {
         eprintln!("{error}");
     }
-    let remote = match Remote::new(&arguments.host, arguments.port) {
+    let variant = if arguments.sofa { "?variant=sofa" } else { "" };
+    let url = format!(
+        "{}://{}:{}{variant}",
+        arguments.scheme, arguments.host, arguments.port
+    );
+    let remote = match Remote::at(url) {
         Ok(remote) => remote,
         Err(error) => {
             eprintln!("{error:?}");

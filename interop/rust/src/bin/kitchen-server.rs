@@ -1,4 +1,4 @@
-//! A Bolt server for the `Kitchen` test services.
+//! A server for the `Kitchen` test services.
 
 use clap::Parser;
 use diwan_interop::{server, until_terminated};

@@ -93,7 +93,12 @@ pub(super) async fn run(run: &mut Run, remote: &Remote) {
     .await;
     run.case("baggage", async {
         let answered = ResponseBaggage::default();
-        let item = "42 \u{4e2d}";
+        // Java reads HTTP headers as Latin-1.
+        let item = if remote.url.starts_with("tri:") {
+            "42"
+        } else {
+            "42 \u{4e2d}"
+        };
         let laden = kitchen.with(CallOptions {
             baggage: vec![("order".into(), item.into())],
             response_baggage: Some(answered.clone()),

@@ -1,6 +1,7 @@
 //! Test cases for any server of the `Kitchen` service. They have the same names as in the Java
 //! client.
 
+mod bindings;
 mod failures;
 mod generic;
 mod greetings;
@@ -125,7 +126,15 @@ impl Remote {
     ///
     /// Fails if the address is malformed.
     pub fn new(host: &str, port: u16) -> Result<Self, Wrong> {
-        let url = format!("bolt://{host}:{port}");
+        Self::at(format!("bolt://{host}:{port}"))
+    }
+
+    /// Creates a client for the server at `url`, in any binding.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the URL is malformed.
+    pub fn at(url: String) -> Result<Self, Wrong> {
         Ok(Self {
             kitchen: KitchenClient::direct(&url, options())?,
             url,
@@ -176,6 +185,7 @@ pub async fn kitchen(run: &mut Run, remote: &Remote, calls: u32, seed: u64) {
     failures::run(run, remote).await;
     manners::run(run, remote).await;
     generic::run(run, remote).await;
+    bindings::run(run, remote).await;
     many::run(run, remote, calls, seed).await;
 }
 

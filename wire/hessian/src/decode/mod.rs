@@ -3,6 +3,7 @@
 mod container;
 mod deny;
 mod object;
+mod plain;
 mod reference;
 mod scalar;
 mod skip;
@@ -48,6 +49,8 @@ pub struct Decoder<'de> {
     containers: SmallVec<[ContainerSlot; 16]>,
     shared: SharedTable,
     denied: Option<&'de DenyList>,
+    /// See [`Decoder::accept_plain_values`].
+    accepts_plain: bool,
     /// Whether a class or field name has surrogates, so that its bytes are not UTF-8.
     surrogate_names: bool,
     /// Number of length units that a four-byte UTF-8 sequence counts for in this body, once
@@ -100,6 +103,7 @@ impl<'de> Decoder<'de> {
             containers: SmallVec::new(),
             shared: SharedTable::default(),
             denied: None,
+            accepts_plain: false,
             surrogate_names: false,
             beyond_bmp_units: None,
             body_id: 0,

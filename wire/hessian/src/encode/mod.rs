@@ -34,6 +34,8 @@ pub struct Encoder<'a> {
 
 #[derive(Default)]
 struct Rare {
+    /// See [`Encoder::write_constant_names`].
+    constant_names: bool,
     /// Indexes of class definitions by their bytes, for those beyond `SEARCHED_MAX`. `type_numbers`
     /// does the same for type names.
     class_numbers: BTreeMap<Box<[u8]>, u32>,
@@ -84,6 +86,17 @@ impl<'a> Encoder<'a> {
             lists: SmallVec::new(),
             rare: None,
         }
+    }
+
+    /// Writes each constant of a derived enum as a string instead of an object, as JSON and Dubbo's
+    /// generic calls represent it.
+    pub fn write_constant_names(&mut self) {
+        self.rare.get_or_insert_default().constant_names = true;
+    }
+
+    #[inline]
+    pub(crate) fn writes_constant_names(&self) -> bool {
+        self.rare.as_ref().is_some_and(|rare| rare.constant_names)
     }
 
     /// Returns the encoder's dialect.

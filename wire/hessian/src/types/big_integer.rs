@@ -139,6 +139,9 @@ impl<'de> Decode<'de> for BigInteger {
             };
             text.parse::<BigInteger>().map_err(invalid)
         };
+        if let Some(text) = d.classless_text()? {
+            return parse(text.into());
+        }
         if d.peek()? <= 0x1f {
             return parse(d.str()?.unwrap_or_default());
         }

@@ -17,6 +17,9 @@ fn decode_text<'de>(
     draft: &'static Typed,
     last: &'static Typed,
 ) -> Result<Cow<'de, str>> {
+    if let Some(text) = d.classless_text()? {
+        return Ok(text.into());
+    }
     if d.peek()? <= 0x1f {
         return Ok(d.str()?.unwrap_or_default());
     }

@@ -75,7 +75,7 @@ primitive!(
     |d| float(d)
 );
 primitive!(f64, "double", "java.lang.Double", |e, v| e.double(v), |d| d
-    .double());
+    .plain_double());
 primitive!(
     char,
     "char",
@@ -92,7 +92,7 @@ fn narrow<T: TryFrom<i32>>(d: &mut Decoder<'_>, wanted: &'static str) -> Result<
 /// Reads a `float`. Floats are encoded as doubles, so a round trip is exact. Any other double is
 /// rounded, as by a Java cast.
 fn float(d: &mut Decoder<'_>) -> Result<f32> {
-    d.double().map(|value| value as f32)
+    d.plain_double().map(|value| value as f32)
 }
 
 /// Reads a `char`, which is encoded as a one-unit string (`BasicSerializer`, code CHARACTER). Null

@@ -86,7 +86,7 @@ impl Encode for Bytes {
 /// Decodes null as an empty array.
 impl<'de> Decode<'de> for Bytes {
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
-        Ok(Bytes(d.bytes()?.map(Cow::into_owned).unwrap_or_default()))
+        d.owned_bytes().map(Bytes)
     }
 
     fn absent() -> Option<Self> {
@@ -138,7 +138,7 @@ impl Encode for [u8] {
 /// Decodes null as an empty array.
 impl<'de> Decode<'de> for Vec<u8> {
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
-        Ok(d.bytes()?.map(Cow::into_owned).unwrap_or_default())
+        d.owned_bytes()
     }
 
     fn absent() -> Option<Self> {

@@ -47,6 +47,9 @@ impl<'de> Decode<'de> for Date {
 #[cold]
 fn sql_date(d: &mut Decoder<'_>, error: Error) -> Result<Date> {
     let offset = d.position();
+    if let Some(text) = d.classless_text()? {
+        return text.parse().map(Date).map_err(|_| error);
+    }
     let head = match d.object_begin() {
         Ok(Some(head)) => head,
         Ok(None) | Err(Error::Tag { .. }) => return Err(error),

@@ -1,5 +1,6 @@
 //! Conversion between human-readable JSON and Hessian values.
 
+mod plain;
 mod time;
 mod to_java;
 
@@ -9,6 +10,7 @@ use std::fmt::Write;
 use diwan_hessian::{Kind, Value, ValueRef};
 use serde_json::{Map, Number, Value as Json};
 
+pub use plain::{from_plain_json, parse_exact_json, to_plain_json};
 pub use to_java::{ConversionError, Guess, guess, to_value};
 
 /// Converts a Hessian value to JSON.

@@ -184,6 +184,7 @@ impl Server {
                 Ok(Response::Children(names.collect(), Stat::default()))
             }
             Request::Ping | Request::Close => Ok(Response::Done),
+            Request::GetData(_) | Request::SetData(_) => panic!("SOFARPC's layout has no data"),
         };
         let header = ReplyHeader {
             xid,

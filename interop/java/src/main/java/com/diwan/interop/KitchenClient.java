@@ -69,6 +69,7 @@ final class KitchenClient {
             .setMethods(List.of(new MethodConfig().setName("tick").setInvokeType(RpcConstants.INVOKER_TYPE_ONEWAY))).refer();
         values();
         structures();
+        exceptions();
         failures();
         manners();
         generic();
@@ -78,6 +79,21 @@ final class KitchenClient {
             .setMethods(List.of(new MethodConfig().setName("oneway").setInvokeType(RpcConstants.INVOKER_TYPE_ONEWAY))).refer(), 10)));
         cases.put("rotation", () -> rotation(calls, seed));
         cases.put("concurrent", () -> concurrent(seed));
+    }
+
+    /** Creates the cases that do not depend on the protocol, for a client of any binding. */
+    KitchenClient(Kitchen kitchen, int calls, long seed) {
+        this.address = null;
+        this.kitchen = kitchen;
+        values();
+        structures();
+        exceptions();
+        cases.put("rotation", () -> rotation(calls, seed));
+        cases.put("concurrent", () -> concurrent(seed));
+    }
+
+    void add(String name, Case body) {
+        cases.put(name, body);
     }
 
     /** True when no case that was run went wrong. */
@@ -246,7 +262,7 @@ final class KitchenClient {
 
     // ---- what fails, and how
 
-    private void failures() {
+    private void exceptions() {
         cases.put("exception", () -> {
             try {
                 String answer = kitchen.refuse("closed \u4e2d", 451);
@@ -274,6 +290,9 @@ final class KitchenClient {
                 equal("toast", e.getMessage());
             }
         });
+    }
+
+    private void failures() {
         cases.put("unknown-service", () -> {
             GenericService nowhere = config(GenericService.class, "com.diwan.interop.Nowhere").setGeneric(true).refer();
             refused(RpcErrorType.SERVER_UNDECLARED_ERROR, "com.diwan.interop.Nowhere:1.0",
@@ -429,7 +448,7 @@ final class KitchenClient {
             () -> remote.refuse(CookRequest.newBuilder().setDish("fish").build())));
     }
 
-    private static CookRequest cookRequest() {
+    static CookRequest cookRequest() {
         return CookRequest.newBuilder().setDish("dish \u83dc\ud83c\udf5c").setPortions(-1).setRaw(ByteString.copyFrom(Samples.bytes(300)))
             .addNotes("a").addNotes("").addNotes("c").putCounts("k", 1L << 40).setWeightKg(0.3).setHeat(Heat.WARM)
             .setSide(CookRequest.newBuilder().setDish("side").setHeat(Heat.HOT)).build();
@@ -595,7 +614,7 @@ final class KitchenClient {
         }
     }
 
-    private static void equal(Object expected, Object actual) {
+    static void equal(Object expected, Object actual) {
         String should = String.valueOf(expected);
         String is = String.valueOf(actual);
         if (!should.equals(is)) {
@@ -608,7 +627,7 @@ final class KitchenClient {
         }
     }
 
-    private static void isTrue(String what, boolean holds) {
+    static void isTrue(String what, boolean holds) {
         if (!holds) {
             throw new Wrong("not so: " + what);
         }

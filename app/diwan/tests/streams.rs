@@ -1,0 +1,193 @@
+//! Back-pressure, cancellation, deadlines and errors of streaming calls.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use diwan::net::{ConnectionLimits, ServerOptions};
+use diwan::rpc::client::CallOptions;
+use diwan::rpc::{ErrorKind, RpcError, Server, ServiceClient, Streaming};
+
+use crate::bindings::{builder, patient, until};
+
+const ITEM_BYTES: usize = 10_000;
+/// The stream window of 256 KiB and the few items that the queues hold.
+const BUFFERED_ITEMS_MAX: usize = 40;
+
+#[diwan::service(interface = "com.x.Feed")]
+trait Feed {
+    async fn endless(&self, fail_after: i32) -> Streaming<String>;
+    async fn count(&self, items: Streaming<String>) -> Result<i32, RpcError>;
+    async fn ignore(&self, items: Streaming<String>) -> i32;
+    async fn panic(&self, item: i32) -> Streaming<i32>;
+}
+
+#[derive(Default)]
+struct Feeder {
+    produced: Arc<AtomicUsize>,
+    stopped: Arc<AtomicUsize>,
+    counted: AtomicUsize,
+}
+
+impl Feed for Feeder {
+    async fn endless(&self, fail_after: i32) -> Streaming<String> {
+        let (sender, stream) = Streaming::channel();
+        let (produced, stopped) = (self.produced.clone(), self.stopped.clone());
+        tokio::spawn(async move {
+            while sender.send("x".repeat(ITEM_BYTES)).await.is_ok() {
+                if produced.fetch_add(1, Relaxed) as i32 + 1 == fail_after {
+                    return sender.fail("dried up").await;
+                }
+            }
+            stopped.fetch_add(1, Relaxed);
+        });
+        stream
+    }
+
+    async fn count(&self, mut items: Streaming<String>) -> Result<i32, RpcError> {
+        let mut count = 0;
+        while items.message().await?.is_some() {
+            count += 1;
+        }
+        self.counted.fetch_add(1, Relaxed);
+        Ok(count)
+    }
+
+    async fn ignore(&self, _items: Streaming<String>) -> i32 {
+        std::future::pending().await
+    }
+
+    async fn panic(&self, item: i32) -> Streaming<i32> {
+        Streaming::iter([item]).map(|_| panic!("on purpose"))
+    }
+}
+
+fn start(write_timeout: Duration) -> (Server, Arc<Feeder>, FeedClient) {
+    let feeder = Arc::new(Feeder::default());
+    let limits = ConnectionLimits {
+        write_timeout,
+        ..ConnectionLimits::default()
+    };
+    let server = builder().options(ServerOptions {
+        limits,
+        ..ServerOptions::default()
+    });
+    let server = server
+        .publish(FeedServer::shared(feeder.clone()))
+        .start()
+        .unwrap();
+    let client = FeedClient::direct(&format!("tri://{}", server.local_addr()), patient()).unwrap();
+    (server, feeder, client)
+}
+
+async fn error_of<T: Send + 'static>(mut stream: Streaming<T>) -> (usize, RpcError) {
+    let mut count = 0;
+    loop {
+        match stream.message().await {
+            Ok(item) => count += item.map(|_| 1).unwrap(),
+            Err(error) => return (count, error),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_stream_that_is_never_read_stops_its_producer_and_then_fails() {
+    let (server, feeder, client) = start(Duration::from_millis(300));
+    let unread = client.endless(0).await.unwrap();
+    until(async || feeder.stopped.load(Relaxed) == 1).await;
+    assert!(
+        feeder.produced.load(Relaxed) <= BUFFERED_ITEMS_MAX,
+        "{:?}",
+        feeder.produced
+    );
+    let (_, error) = error_of(unread).await;
+    assert!(
+        error.to_string().contains("the client has not read"),
+        "{error}"
+    );
+    assert_eq!(
+        client.count(Streaming::iter(["a".into()])).await.unwrap(),
+        1
+    );
+    let stats = server.stats();
+    assert_eq!(
+        (
+            stats.reader_slow.load(Relaxed),
+            stats.connections_opened.load(Relaxed)
+        ),
+        (1, 1)
+    );
+}
+
+#[tokio::test]
+async fn requests_that_are_never_read_stop_the_client_until_its_deadline() {
+    let (server, _, client) = start(Duration::from_secs(30));
+    let produced = Arc::new(AtomicUsize::new(0));
+    let counter = produced.clone();
+    let items = std::iter::repeat_with(move || {
+        counter.fetch_add(1, Relaxed);
+        "x".repeat(ITEM_BYTES)
+    });
+    let client = client.with(CallOptions {
+        timeout: Some(Duration::from_millis(300)),
+        ..CallOptions::default()
+    });
+    assert_eq!(
+        client
+            .ignore(Streaming::iter(items))
+            .await
+            .unwrap_err()
+            .kind(),
+        Some(ErrorKind::Timeout)
+    );
+    assert!(produced.load(Relaxed) <= BUFFERED_ITEMS_MAX, "{produced:?}");
+    until(async || server.in_flight() == 0).await;
+}
+
+#[tokio::test]
+async fn dropping_a_response_stream_cancels_the_method() {
+    let (server, feeder, client) = start(Duration::from_secs(600));
+    let mut stream = client.endless(0).await.unwrap();
+    for _ in 0..10 * BUFFERED_ITEMS_MAX {
+        assert_eq!(stream.message().await.unwrap().unwrap().len(), ITEM_BYTES);
+    }
+    drop(stream);
+    until(async || feeder.stopped.load(Relaxed) == 1 && server.in_flight() == 0).await;
+}
+
+#[tokio::test]
+async fn errors_end_a_stream_after_its_items() {
+    let (server, feeder, client) = start(Duration::from_secs(30));
+    let (count, error) = error_of(client.endless(3).await.unwrap()).await;
+    assert!(
+        count == 3 && error.kind().is_none() && error.to_string().ends_with("dried up"),
+        "{count} {error}"
+    );
+    let (_, error) = error_of(client.panic(1).await.unwrap()).await;
+    assert_eq!(error.kind(), Some(ErrorKind::Server), "{error}");
+
+    // The method must not see a request stream that failed as one that is complete.
+    let (sender, items) = Streaming::channel();
+    sender.send("a".to_owned()).await.unwrap();
+    sender.fail("no more").await;
+    assert!(
+        client
+            .count(items)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("no more")
+    );
+    assert_eq!(client.count(Streaming::iter([])).await.unwrap(), 0);
+    until(async || server.in_flight() == 0).await;
+    assert_eq!(feeder.counted.load(Relaxed), 1);
+
+    let bolt = FeedClient::direct(&format!("bolt://{}", server.local_addr()), patient()).unwrap();
+    assert!(
+        bolt.endless(1)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("needs a Triple provider")
+    );
+}

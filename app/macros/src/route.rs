@@ -1,0 +1,55 @@
+//! Validation of `#[rpc(http = "...")]`.
+
+const VERBS: [&str; 5] = ["GET", "POST", "PUT", "DELETE", "PATCH"];
+
+/// Checks the route of a method with the given parameters.
+pub(crate) fn check(route: &str, parameters: &[String]) -> Result<(), String> {
+    let uri = route
+        .split_once(" /")
+        .filter(|(verb, _)| VERBS.contains(verb));
+    let (verb, uri) =
+        uri.ok_or("expected an HTTP method and a path, such as \"GET /orders/{id}\"")?;
+    let mut unused: Vec<&String> = parameters.iter().collect();
+    for part in uri
+        .split(['/', '?', '&', '='])
+        .filter(|part| part.contains(['{', '}']))
+    {
+        let name = part
+            .strip_prefix('{')
+            .and_then(|rest| rest.strip_suffix('}'));
+        let name = name.filter(|name| parameters.iter().any(|known| known == name));
+        let name =
+            name.ok_or_else(|| format!("`{part}` is not the name of a parameter in braces"))?;
+        unused.retain(|other| *other != name);
+    }
+    match unused[usize::from(verb != "GET").min(unused.len())..] {
+        [] => Ok(()),
+        [name, ..] => Err(format!(
+            "the parameter `{name}` must appear in the route, because it cannot be the body"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::check;
+
+    #[test]
+    fn each_parameter_needs_a_place_in_the_request() {
+        let parameters = ["id".to_owned(), "order".to_owned()];
+        for (route, problem) in [
+            ("PUT /orders/{id}", ""),
+            ("GET /orders?id={id}&o={order}", ""),
+            ("GET /orders/{id}", "`order` must appear"),
+            ("POST /orders", "`order` must appear"),
+            ("PUT /orders/x{id}", "`x{id}` is not"),
+            ("/orders", "expected an HTTP method"),
+        ] {
+            let found = check(route, &parameters).err().unwrap_or_default();
+            assert!(
+                found.contains(problem) && found.is_empty() == problem.is_empty(),
+                "{route}: {found}"
+            );
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Streaming calls. They pass the same filters, guard rules and provider selection as other calls,
+//! and are reported when their response stream ends.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use futures_util::stream::unfold;
+
+use super::cluster::{Admitted, Inner, caller_waits};
+use super::endpoint::{Endpoint, Transport};
+use super::{CallInfo, CallOptions, ClientMethod, Consumer, Decoders, Failure};
+use crate::triple::{Responses, TripleChannel};
+use crate::{ErrorKind, NoException, RpcError, Streaming};
+
+fn triple(endpoint: &Endpoint) -> Option<&TripleChannel> {
+    match &endpoint.client {
+        Transport::Other(channel) => channel.as_triple(),
+        Transport::Bolt(_) => None,
+    }
+}
+
+/// An open call. Dropping it cancels the call and reports its end.
+struct OpenCall<T> {
+    consumer: Arc<Inner>,
+    method: &'static str,
+    admitted: Option<Admitted>,
+    addr: SocketAddr,
+    responses: Responses,
+    decoders: Decoders<T, NoException>,
+    /// The kind of the error that ended the stream. The inner `None` is an exception.
+    error: Option<Option<ErrorKind>>,
+}
+
+impl<T> OpenCall<T> {
+    async fn next(mut self) -> Option<(Result<T, RpcError>, Option<Self>)> {
+        let reply = self
+            .responses
+            .recv()
+            .await?
+            .and_then(|body| self.decoders.body(body));
+        let failed = |failure: Failure| {
+            failure
+                .at(self.addr)
+                .into_error(&self.consumer.service, self.method)
+        };
+        let item = reply.map_err(failed).and_then(|reply| reply.into_result());
+        self.error = item.as_ref().err().map(RpcError::kind);
+        let rest = item.is_ok().then_some(self);
+        Some((item, rest))
+    }
+}
+
+impl<T> Drop for OpenCall<T> {
+    fn drop(&mut self) {
+        let info = CallInfo {
+            service: &self.consumer.service,
+            method: self.method,
+            oneway: false,
+        };
+        if let Some(admitted) = self.admitted.take() {
+            let has_thrown = self.error == Some(None);
+            self.consumer.report(
+                &info,
+                admitted,
+                Some(self.addr),
+                has_thrown,
+                self.error.flatten(),
+            );
+        }
+    }
+}
+
+impl Consumer {
+    /// Starts a streaming call on a Triple provider. Each item of `requests` is one request message.
+    ///
+    /// The call has a deadline only if `options` has a timeout or the request being handled has a
+    /// deadline. It is retried only if it could not be started.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the call could not be started. Later errors are the last item of the stream.
+    pub async fn stream<A: Send + 'static, T: Send + 'static>(
+        &self,
+        method: &ClientMethod<A, T, NoException>,
+        requests: Streaming<A>,
+        options: &CallOptions,
+    ) -> Result<Streaming<T>, RpcError> {
+        let inner = &self.inner;
+        let failed = |failure: Failure| failure.into_error(&inner.service, method.name);
+        let mut call = inner
+            .outgoing(method, None, &|_| None, options, false)
+            .map_err(failed)?;
+        call.can_handle = |endpoint| triple(endpoint).is_some();
+        let mut admitted = inner.admit(&call).await.map_err(failed)?;
+        let timeout = options.timeout.into_iter().chain(caller_waits()).min();
+        let Admitted {
+            entries, timings, ..
+        } = &mut admitted;
+        let opened = async {
+            let mut attempts = inner.attempts().await?;
+            loop {
+                let endpoint = inner.next_provider(&call, &mut attempts, timings)?;
+                let request = inner.request(&call, entries, timeout.unwrap_or_default());
+                let outcome = match triple(&endpoint) {
+                    Some(channel) => {
+                        channel
+                            .open(&request, timeout, method.codecs.protobuf.is_some())
+                            .await
+                    }
+                    None => Err(Failure::new(ErrorKind::NoProvider, "streams need Triple")),
+                };
+                if let Some(done) = inner.settle(&call, &mut attempts, endpoint, outcome) {
+                    return done;
+                }
+            }
+        };
+        let (addr, opened) = match opened.await {
+            Ok(opened) => opened,
+            Err(mut failure) => {
+                if failure.kind == ErrorKind::NoProvider && failure.addr.is_none() {
+                    failure.message += " (a stream needs a Triple provider)";
+                }
+                inner.report(
+                    &call.info,
+                    admitted,
+                    failure.addr,
+                    false,
+                    Some(failure.kind),
+                );
+                return Err(failed(failure));
+            }
+        };
+        let open = OpenCall {
+            consumer: inner.clone(),
+            method: method.name,
+            admitted: Some(admitted),
+            addr,
+            responses: opened.start(requests, method),
+            decoders: Decoders::typed(&method.codecs, inner.options.hessian),
+            error: None,
+        };
+        Ok(Streaming::new(unfold(Some(open), |open| async move {
+            open?.next().await
+        })))
+    }
+}

@@ -1,0 +1,312 @@
+//! The consumer side of Dubbo2.
+
+use std::collections::{BTreeSet, HashMap};
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use diwan_dubbo::{
+    Frame, HESSIAN2, Kind, RequestHead, ResultKind, Status, descriptor, read_result, set_id,
+    write_heartbeat, write_invocation,
+};
+use diwan_hessian::{Decoder, Dialect, Limits};
+use diwan_net::bolt::{CallError, ClientOptions, PeerState};
+use diwan_net::{CloseReason, Connection, Received, Session, Socket};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::{APPLICATION, receive_frames};
+use crate::client::{
+    Body, CallFuture, Channel, Failure, Job, Jobs, Link, Pending, Request, Response, Serving,
+};
+use crate::{ErrorKind, NO_VERSION, SetupError};
+
+/// The protocol version with which a provider sends the attachments of a response.
+const PROTOCOL_VERSION: &str = "2.0.2";
+
+pub(crate) fn connect(
+    addr: SocketAddr,
+    options: &ClientOptions,
+) -> Result<Arc<dyn Channel>, SetupError> {
+    Ok(Arc::new(DubboChannel(Link::start(addr, options, serve)?)))
+}
+
+struct DubboChannel(Link<Queued>);
+
+/// A request frame without its ID.
+struct Queued(Vec<u8>, Pending);
+
+impl Job for Queued {
+    fn fail(self, failure: Failure) {
+        self.1.complete(Err(failure));
+    }
+}
+
+impl Channel for DubboChannel {
+    fn state(&self) -> PeerState {
+        self.0.state()
+    }
+
+    fn call(&self, request: &Request<'_>) -> Result<(usize, CallFuture), Failure> {
+        let (service, call) = (request.service, request.call);
+        let encode = call.required_hessian()?;
+        let (pending, response) = Pending::new(self.0.addr, &self.0.permits, request)?;
+        let version = service.version.unwrap_or(NO_VERSION);
+        let head = RequestHead {
+            protocol: PROTOCOL_VERSION.into(),
+            path: service.interface.into(),
+            version: version.into(),
+            method: call.method.into(),
+        };
+        let timeout_ms = request
+            .timeout
+            .as_millis()
+            .clamp(1, i32::MAX as u128)
+            .to_string();
+        let trace = request
+            .entries
+            .trace()
+            .map(|trace| (trace.to_dubbo(), trace.to_http()));
+        let trace = trace.iter().flat_map(|(sofa, [_, _, w3c, _])| [sofa, w3c]);
+        let own = [
+            ("path", Some(service.interface)),
+            ("interface", Some(service.interface)),
+            ("version", Some(version)),
+            ("group", Some(service.group)),
+            ("timeout", Some(&timeout_ms)),
+            (APPLICATION, request.entries.application()),
+        ];
+        // Baggage must not be able to redirect the call.
+        let attachments = (request.entries.attachments())
+            .filter(|(key, _)| own.iter().all(|(own, _)| own != key))
+            .chain(
+                own.iter()
+                    .filter_map(|(key, value)| Some((*key, value.filter(|it| !it.is_empty())?))),
+            )
+            .chain(trace.map(|(key, value)| (*key, value.as_str())));
+        let types = descriptor(call.signatures.iter().map(|signature| &**signature));
+        let mut frame = Vec::new();
+        write_invocation(
+            &mut frame,
+            (0, !call.oneway),
+            &head,
+            &types,
+            encode,
+            attachments,
+        );
+        let bytes = frame.len();
+        self.0.send(Queued(frame, pending));
+        Ok((bytes, response))
+    }
+}
+
+fn serve(socket: Socket, jobs: Rc<Jobs<Queued>>, options: &ClientOptions) -> Serving {
+    let (retire, retired) = oneshot::channel();
+    let session = ClientSession {
+        connection: socket.connection().clone(),
+        intake: Some((jobs, retire)),
+        pending: HashMap::new(),
+        deadlines: BTreeSet::new(),
+        last_id: 0,
+        frame_bytes_max: options.session.frame_bytes_max,
+        heartbeat_interval: options.heartbeat_interval,
+        heartbeat_timeout: options.heartbeat_timeout,
+        heartbeats_max: options.heartbeat_failures_max,
+        heartbeats: (Instant::now(), 0),
+    };
+    tokio::task::spawn_local(socket.run(|_| Box::new(session)));
+    Box::pin(async move { retired.await.ok() })
+}
+
+struct ClientSession {
+    connection: Rc<Connection>,
+    /// The source of new requests, and the signal that this connection accepts no more of them.
+    intake: Option<(Rc<Jobs<Queued>>, oneshot::Sender<String>)>,
+    pending: HashMap<u64, Pending>,
+    deadlines: BTreeSet<(Instant, u64)>,
+    last_id: u64,
+    frame_bytes_max: usize,
+    heartbeat_interval: Duration,
+    heartbeat_timeout: Duration,
+    heartbeats_max: u32,
+    /// The time of the latest heartbeat, and the number of heartbeats since data last arrived.
+    heartbeats: (Instant, u32),
+}
+
+impl ClientSession {
+    fn retire(&mut self, reason: String) {
+        if let Some((_, retire)) = self.intake.take() {
+            let _ = retire.send(reason);
+        }
+    }
+
+    fn complete(&mut self, id: u64, outcome: impl FnOnce(&Pending) -> Result<Response, Failure>) {
+        if let Some(call) = self.pending.remove(&id) {
+            self.deadlines.remove(&(call.deadline, id));
+            let outcome = outcome(&call);
+            call.complete(outcome);
+        }
+    }
+
+    fn send(&mut self, Queued(mut frame, call): Queued, now: Instant) {
+        let (addr, bytes) = (call.addr, self.connection.outbox_bytes());
+        if bytes > self.connection.limits().outbox_bytes_max {
+            return call.complete(Err(CallError::SendBufferFull { addr, bytes }.into()));
+        }
+        if !call.oneway && call.deadline <= now || call.is_abandoned() {
+            let failure = call.timed_out();
+            return call.complete(Err(failure));
+        }
+        self.last_id += 1;
+        set_id(&mut frame, self.last_id);
+        self.connection.write(|outbox| outbox.push(frame));
+        if !call.oneway {
+            self.deadlines.insert((call.deadline, self.last_id));
+            self.pending.insert(self.last_id, call);
+        }
+    }
+
+    /// Sends a heartbeat if one is due, and returns the time of the next check.
+    fn heartbeat(&mut self, now: Instant) -> Result<Instant, CloseReason> {
+        let due = |session: &Self| match session.heartbeats {
+            (_, 0) => session.connection.last_read() + session.heartbeat_interval,
+            (sent, _) => sent + session.heartbeat_interval.max(session.heartbeat_timeout),
+        };
+        if now >= due(self) {
+            if self.heartbeats.1 >= self.heartbeats_max {
+                return Err(CloseReason::Heartbeat(self.heartbeats.1));
+            }
+            self.last_id += 1;
+            self.connection
+                .write(|outbox| write_heartbeat(outbox.buffer(), self.last_id));
+            self.heartbeats = (now, self.heartbeats.1 + 1);
+        }
+        Ok(due(self))
+    }
+}
+
+impl Session for ClientSession {
+    fn receive(&mut self, input: &[u8]) -> Result<Received, CloseReason> {
+        self.heartbeats.1 = 0;
+        let (connection, limit) = (self.connection.clone(), self.frame_bytes_max);
+        receive_frames(&connection, input, limit, |frame| match frame {
+            Ok(frame) if frame.is_readonly_event() => {
+                self.retire("the provider is stopping".into())
+            }
+            Ok(frame) => {
+                if let Kind::Response { status } = frame.head.kind {
+                    self.complete(frame.head.id, |_| response(&frame, status));
+                }
+            }
+            Err(refused) => self.complete(refused.head.id, |call| {
+                let (addr, bytes) = (call.addr, refused.bytes);
+                Err(CallError::ResponseTooLarge { addr, bytes, limit }.into())
+            }),
+        })
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<Option<Instant>, CloseReason> {
+        while let Some(Poll::Ready(job)) = self.intake.as_ref().map(|(jobs, _)| jobs.poll_next(cx))
+        {
+            match job {
+                Some(job) => self.send(job, now),
+                None => self.intake = None,
+            }
+        }
+        while let Some(&(_, id)) = self
+            .deadlines
+            .first()
+            .filter(|(deadline, _)| *deadline <= now)
+        {
+            self.complete(id, |call| Err(call.timed_out()));
+        }
+        if self.intake.is_none() && self.pending.is_empty() {
+            // A stopping Java provider waits until its consumers have disconnected.
+            self.connection.close(CloseReason::Requested);
+        }
+        let heartbeat = self.heartbeat(now)?;
+        Ok(Some(
+            self.deadlines
+                .first()
+                .map_or(heartbeat, |(deadline, _)| heartbeat.min(*deadline)),
+        ))
+    }
+
+    fn closed(&mut self, reason: &CloseReason) {
+        self.retire(reason.to_string());
+        for (_, call) in self.pending.drain() {
+            let failure = Failure::closed(call.addr, reason);
+            call.complete(Err(failure));
+        }
+    }
+}
+
+fn response(frame: &Frame<'_>, status: u8) -> Result<Response, Failure> {
+    let serialization = frame.head.serialization;
+    if status != Status::Ok as u8 {
+        let message = Decoder::with(frame.body, Some(Dialect::Final), Limits::default()).str();
+        let message = message.ok().flatten().filter(|_| serialization == HESSIAN2);
+        return Err(failure(status, &message.unwrap_or_default()));
+    }
+    if serialization != HESSIAN2 {
+        return Err(Failure::unreadable(&format!(
+            "unsupported serialization {serialization}"
+        )));
+    }
+    // The consumer's own limits apply when the value is decoded. Skipping it does not recurse.
+    let limits = Limits {
+        depth_max: 1 << 16,
+        elements_max: u32::MAX,
+    };
+    let mut entries = Vec::new();
+    let result = read_result(frame.body, limits, |key, value| {
+        entries.push((key.into(), value.into()))
+    });
+    let result = result.map_err(|error| Failure::unreadable(&error))?;
+    let body = match result.kind {
+        ResultKind::Value => Body::Value(Dialect::Final, result.value.to_vec()),
+        ResultKind::Exception => Body::Exception(Dialect::Final, result.value.to_vec()),
+    };
+    Ok(Response { body, entries })
+}
+
+/// Classifies an error response. A Java provider appends a stack trace to its message.
+fn failure(status: u8, message: &str) -> Failure {
+    let of_diwan = Failure::of_message(message.to_owned());
+    if of_diwan.kind != ErrorKind::Server {
+        return of_diwan;
+    }
+    let lines = message
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.starts_with("at "));
+    let summary = lines.take(4).collect::<Vec<_>>().join(" ");
+    let is = |expected: Status| status == expected as u8;
+    // Java reports an unknown service, version or method like arguments that it cannot decode
+    // (`apache/dubbo:dubbo-rpc/dubbo-rpc-dubbo/.../{DecodeableRpcInvocation,DubboProtocol}.java`).
+    if is(Status::BadRequest)
+        && ["Service not found", "RpcInvocation [methodName="]
+            .iter()
+            .any(|text| message.contains(text))
+    {
+        let message =
+            format!("Cannot find invoke method for these arguments, or its service: {summary}");
+        return Failure::new(ErrorKind::NotFound, message);
+    }
+    let kind = if is(Status::ServiceNotFound)
+        || is(Status::ServiceError) && message.contains("Not found exported service")
+    {
+        ErrorKind::NotFound
+    } else if is(Status::BadRequest) {
+        ErrorKind::BadRequest
+    } else if is(Status::ThreadPoolExhausted) {
+        ErrorKind::Busy
+    } else if is(Status::ClientTimeout) || is(Status::ServerTimeout) {
+        ErrorKind::Timeout
+    } else {
+        ErrorKind::Server
+    };
+    Failure::new(kind, format!("status {status}: {summary}"))
+}

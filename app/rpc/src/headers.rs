@@ -1,0 +1,112 @@
+//! HTTP headers that Triple and REST share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use diwan_bolt::write_entry;
+use diwan_sofarpc::names::APP;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use tokio::time::Instant;
+
+use crate::attachments::plain_response_key;
+use crate::server::Rejection;
+use crate::{Context, ErrorKind};
+
+/// Response header that names the kind of a Diwan server's error. A status code alone does not
+/// prove that the method was not executed, because a method or a proxy can return any code.
+const ERROR_KIND: &str = "diwan-error";
+/// Request header with the name of the calling application.
+pub(crate) const APPLICATION: &str = "tri-consumer-appname";
+
+const KINDS: [(ErrorKind, &str); 5] = [
+    (ErrorKind::NotFound, "not-found"),
+    (ErrorKind::BadRequest, "bad-request"),
+    (ErrorKind::Rejected, "rejected"),
+    (ErrorKind::Busy, "busy"),
+    (ErrorKind::Server, "server"),
+];
+
+/// Headers that describe the message or the connection, and that an entry must not set.
+const RESERVED: [&str; 8] = [
+    "connection",
+    "content-length",
+    "content-type",
+    "host",
+    "keep-alive",
+    "te",
+    "transfer-encoding",
+    "upgrade",
+];
+
+pub(crate) fn mark_rejection(headers: &mut HeaderMap, rejection: Rejection) {
+    let kind = KINDS.iter().find(|(kind, _)| *kind == rejection.kind());
+    if let Some((_, name)) = kind {
+        headers.insert(ERROR_KIND, HeaderValue::from_static(name));
+    }
+}
+
+/// Returns the kind of error that a Diwan server reported.
+pub(crate) fn marked_kind(headers: &HeaderMap) -> Option<ErrorKind> {
+    let marked = text(headers, ERROR_KIND)?;
+    KINDS
+        .iter()
+        .find(|(_, name)| *name == marked)
+        .map(|(kind, _)| *kind)
+}
+
+pub(crate) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+    str::from_utf8(headers.get(name)?.as_bytes()).ok()
+}
+
+/// Sets headers. An entry that HTTP cannot represent is left out.
+pub(crate) fn extend<'t>(
+    headers: &mut HeaderMap,
+    entries: impl IntoIterator<Item = (&'t str, impl AsRef<str>)>,
+) {
+    for (key, value) in entries {
+        let name = HeaderName::from_bytes(key.as_bytes()).ok();
+        let name = name.filter(|name| !RESERVED.contains(&name.as_str()));
+        let value = HeaderValue::from_bytes(value.as_ref().as_bytes()).ok();
+        let set = name
+            .zip(value)
+            .map(|(name, value)| headers.try_insert(name, value));
+        if !matches!(set, Some(Ok(_))) {
+            tracing::debug!(key, "left out an entry that is not a valid HTTP header");
+        }
+    }
+}
+
+/// Sets the headers for a response's baggage.
+pub(crate) fn extend_with_baggage(headers: &mut HeaderMap, entries: &[(String, String)]) {
+    let baggage = entries
+        .iter()
+        .map(|(key, value)| (plain_response_key(key), value));
+    extend(headers, baggage);
+}
+
+fn texts(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
+    headers
+        .iter()
+        .filter_map(|(name, value)| Some((name.as_str(), str::from_utf8(value.as_bytes()).ok()?)))
+}
+
+/// Returns the headers of a response as entries.
+pub(crate) fn entries(headers: &HeaderMap) -> impl Iterator<Item = (String, String)> {
+    texts(headers).map(|(name, value)| (name.to_owned(), value.to_owned()))
+}
+
+/// Creates the context of a request from its headers.
+pub(crate) fn context(
+    headers: &HeaderMap,
+    now: Instant,
+    timeout: Option<Duration>,
+) -> Arc<Context> {
+    let mut block = Vec::with_capacity(512);
+    for (name, value) in texts(headers) {
+        write_entry(&mut block, name, value);
+        if name == APPLICATION {
+            write_entry(&mut block, APP, value);
+        }
+    }
+    Context::of_attachments(&block, now, timeout)
+}

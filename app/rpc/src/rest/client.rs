@@ -1,0 +1,335 @@
+//! The consumer side of REST.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use diwan_hessian::Throwable;
+use diwan_java::{parse_exact_json, to_plain_json};
+use diwan_net::bolt::{CallError, ClientOptions, PeerState};
+use diwan_net::{Dialer, Workers};
+use diwan_sofarpc::names::codec;
+use http::header::{ACCEPT, CONTENT_TYPE, HOST};
+use http::{StatusCode, response};
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper_util::rt::TokioIo;
+use serde_json::Value as Json;
+use tokio::sync::Semaphore;
+
+use super::plain::to_json;
+use super::route::Route;
+use super::{GROUP, JSON, TIMEOUT, VERSION};
+use crate::client::{
+    Body, Call, CallFuture, Channel, Failure, Pending, Provider, Request, Response, shared_workers,
+};
+use crate::{ErrorKind, SetupError, headers};
+
+/// Time after which an idle connection is not used again. It is shorter than the keep-alive time of
+/// common servers, so that a request does not cross the server's close.
+const IDLE_MAX: Duration = Duration::from_secs(4);
+const IDLE_CONNECTIONS_MAX: usize = 64;
+/// Time for which a provider counts as down after a connection attempt has failed.
+const DOWN_TIME: Duration = Duration::from_secs(1);
+/// Maximum length of a response body that becomes an error message.
+const MESSAGE_BYTES_MAX: usize = 1024;
+/// The class of an exception of which only an HTTP status and a body were transmitted.
+const STATUS_EXCEPTION: &str = "org.springframework.web.client.RestClientResponseException";
+
+type Sender = SendRequest<Full<Bytes>>;
+
+pub(crate) fn connect(
+    provider: &Provider,
+    options: &ClientOptions,
+) -> Result<Arc<dyn Channel>, SetupError> {
+    Ok(Arc::new(RestChannel {
+        authority: provider.authority(),
+        workers: shared_workers(provider.addr)?,
+        permits: Arc::new(Semaphore::new(
+            options.session.calls_max.min(Semaphore::MAX_PERMITS),
+        )),
+        pool: Arc::new(Pool {
+            addr: provider.addr,
+            options: options.clone(),
+            state: Mutex::default(),
+        }),
+    }))
+}
+
+struct RestChannel {
+    authority: String,
+    workers: &'static Workers,
+    permits: Arc<Semaphore>,
+    pool: Arc<Pool>,
+}
+
+/// Returns the arguments of a call as JSON.
+fn arguments(call: &Call<'_>) -> Result<Vec<Json>, String> {
+    let Some(content) = (call.content)(codec::JSON) else {
+        return to_json(
+            call.signatures.len(),
+            call.required_hessian().map_err(|failure| failure.message)?,
+        );
+    };
+    match parse_exact_json(&content?).map_err(|error| error.to_string())? {
+        Json::Array(items) if call.shape.parameters.len() != 1 => Ok(items),
+        single => Ok(vec![single]),
+    }
+}
+
+/// The way in which a response is interpreted.
+#[derive(Clone, Copy)]
+struct Style {
+    has_route: bool,
+    returns_text: bool,
+}
+
+impl RestChannel {
+    fn request(
+        &self,
+        request: &Request<'_>,
+    ) -> Result<(http::Request<Full<Bytes>>, Style), String> {
+        let (call, service, shape) = (request.call, request.service, request.call.shape);
+        let arguments = arguments(call)?;
+        // A generic call can name a route in place of a method.
+        let route = shape
+            .route
+            .or_else(|| call.method.contains(' ').then_some(call.method));
+        let route = route
+            .map(|text| Route::parse(text, shape.parameters, arguments.len()))
+            .transpose()?;
+        let (verb, uri, body) = match &route {
+            None => (
+                "POST",
+                format!("/{}/{}", service.interface, call.method),
+                to_plain_json(&arguments.into()),
+            ),
+            Some(route) => {
+                let body = route.body.map(|index| match &arguments[index] {
+                    Json::Null => String::new(),
+                    Json::String(text)
+                        if shape
+                            .parameters
+                            .get(index)
+                            .is_some_and(|(_, is_text)| *is_text) =>
+                    {
+                        text.clone()
+                    }
+                    json => to_plain_json(json),
+                });
+                (
+                    route.verb,
+                    route.expand(&arguments)?,
+                    body.unwrap_or_default(),
+                )
+            }
+        };
+        let mut builder = http::Request::builder()
+            .method(verb)
+            .uri(uri)
+            .header(HOST, &self.authority);
+        if !body.is_empty() || verb != "GET" {
+            builder = builder.header(CONTENT_TYPE, "application/json; charset=utf-8");
+        }
+        let accepted = if route.is_some() {
+            "application/json, */*;q=0.5"
+        } else {
+            JSON
+        };
+        let mut built = builder
+            .header(ACCEPT, accepted)
+            .body(Full::from(body))
+            .map_err(|error| error.to_string())?;
+        let fields = built.headers_mut();
+        // Baggage must not be able to redirect the call.
+        let is_free = |key: &str| !key.to_ascii_lowercase().contains("-service-");
+        headers::extend(
+            fields,
+            request
+                .entries
+                .attachments()
+                .filter(|(key, _)| is_free(key)),
+        );
+        headers::extend(
+            fields,
+            request
+                .entries
+                .trace()
+                .map(|trace| trace.to_any_http())
+                .unwrap_or_default(),
+        );
+        let timeout_ms = request.timeout.as_millis().max(1).to_string();
+        let own = [
+            (VERSION, service.version.unwrap_or_default()),
+            (GROUP, service.group),
+            (TIMEOUT, &timeout_ms),
+            (
+                headers::APPLICATION,
+                request.entries.application().unwrap_or_default(),
+            ),
+        ];
+        headers::extend(
+            fields,
+            own.into_iter().filter(|(_, value)| !value.is_empty()),
+        );
+        let style = Style {
+            has_route: route.is_some(),
+            returns_text: route.is_some() && shape.returns_text,
+        };
+        Ok((built, style))
+    }
+}
+
+impl Channel for RestChannel {
+    fn state(&self) -> PeerState {
+        match self.pool.lock().failed_at {
+            Some(at) if at.elapsed() < DOWN_TIME => PeerState::Down,
+            _ => PeerState::Connected,
+        }
+    }
+
+    fn call(&self, request: &Request<'_>) -> Result<(usize, CallFuture), Failure> {
+        let (built, style) = self
+            .request(request)
+            .map_err(|problem| Failure::unsendable(&problem))?;
+        let bytes = hyper::body::Body::size_hint(built.body()).lower() as usize;
+        let (pending, response) = Pending::new(self.pool.addr, &self.permits, request)?;
+        let pool = self.pool.clone();
+        self.workers.spawn_connection(move |_| async move {
+            let exchange = async {
+                let (head, body) = pool.exchange(built).await?;
+                let entries = headers::entries(&head.headers).collect();
+                Ok(Response {
+                    body: style.body(&head, &body)?,
+                    entries,
+                })
+            };
+            pending.run(exchange).await;
+        });
+        Ok((bytes, response))
+    }
+}
+
+impl Style {
+    fn body(self, head: &response::Parts, body: &[u8]) -> Result<Body, Failure> {
+        let text = || String::from_utf8_lossy(body);
+        if head.status.is_success() {
+            let is_json = || serde_json::from_slice::<serde::de::IgnoredAny>(body).is_ok();
+            let is_text = headers::text(&head.headers, "content-type")
+                .is_some_and(|name| name.starts_with("text/"));
+            let json =
+                if head.status == StatusCode::NO_CONTENT || body.is_empty() && !self.returns_text {
+                    b"null".to_vec()
+                } else if self.returns_text || !is_json() && (is_text || self.has_route) {
+                    Json::from(text()).to_string().into_bytes()
+                } else {
+                    body.to_vec()
+                };
+            return Ok(Body::Content(codec::JSON, json));
+        }
+        let json = serde_json::from_slice::<Json>(body).unwrap_or_default();
+        let mut message = json["message"]
+            .as_str()
+            .map_or_else(|| text().into_owned(), str::to_owned);
+        message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
+        if let Some(kind) = headers::marked_kind(&head.headers) {
+            return Err(Failure::new(kind, message));
+        }
+        let message = format!("HTTP status {}: {message}", head.status.as_u16());
+        // The method behind a route can return any status, so none proves that it was not executed.
+        let kind = match head.status {
+            StatusCode::NOT_FOUND if !self.has_route => ErrorKind::NotFound,
+            StatusCode::GATEWAY_TIMEOUT | StatusCode::REQUEST_TIMEOUT => ErrorKind::Timeout,
+            StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE => ErrorKind::Server,
+            _ => {
+                return Ok(Body::Thrown(Box::new(Throwable::new(
+                    STATUS_EXCEPTION,
+                    message,
+                ))));
+            }
+        };
+        Err(Failure::new(kind, message))
+    }
+}
+
+/// The connections to one provider. Each carries one call at a time.
+struct Pool {
+    addr: SocketAddr,
+    options: ClientOptions,
+    state: Mutex<PoolState>,
+}
+
+#[derive(Default)]
+struct PoolState {
+    /// Idle connections with the time of their last response, oldest first.
+    idle: Vec<(Sender, Instant)>,
+    failed_at: Option<Instant>,
+}
+
+impl Pool {
+    fn lock(&self) -> MutexGuard<'_, PoolState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn not_connected(&self, reason: &dyn std::fmt::Display) -> Failure {
+        let (addr, reason) = (self.addr, reason.to_string());
+        CallError::NotConnected { addr, reason }.into()
+    }
+
+    async fn sender(&self) -> Result<Sender, Failure> {
+        loop {
+            let mut idle = {
+                let mut state = self.lock();
+                state.idle.retain(|(_, since)| since.elapsed() < IDLE_MAX);
+                let Some((idle, _)) = state.idle.pop() else {
+                    break;
+                };
+                idle
+            };
+            if idle.ready().await.is_ok() {
+                return Ok(idle);
+            }
+        }
+        let (dialer, options) = (Dialer::new(self.options.limits), &self.options);
+        let dialed = dialer
+            .connect(self.addr, options.tls.as_ref(), options.connect_timeout)
+            .await;
+        self.lock().failed_at = dialed.is_err().then(Instant::now);
+        let socket = dialed.map_err(|reason| self.not_connected(&reason))?;
+        let (sender, connection) = handshake(TokioIo::new(socket))
+            .await
+            .map_err(|error| self.not_connected(&error))?;
+        tokio::task::spawn_local(connection);
+        Ok(sender)
+    }
+
+    async fn exchange(
+        &self,
+        request: http::Request<Full<Bytes>>,
+    ) -> Result<(response::Parts, Bytes), Failure> {
+        let mut sender = self.sender().await?;
+        let (head, body) = match sender.try_send_request(request).await {
+            Ok(response) => response.into_parts(),
+            Err(error) if error.message().is_some() => {
+                return Err(self.not_connected(&error.into_error()));
+            }
+            Err(error) => return Err(Failure::closed(self.addr, &error.into_error())),
+        };
+        let body = match Limited::new(body, self.options.session.frame_bytes_max)
+            .collect()
+            .await
+        {
+            Ok(body) => body.to_bytes(),
+            Err(error) if error.is::<LengthLimitError>() => {
+                return Err(Failure::unreadable(&error));
+            }
+            Err(error) => return Err(Failure::closed(self.addr, &error)),
+        };
+        let mut state = self.lock();
+        if state.idle.len() < IDLE_CONNECTIONS_MAX {
+            state.idle.push((sender, Instant::now()));
+        }
+        Ok((head, body))
+    }
+}

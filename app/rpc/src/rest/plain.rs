@@ -1,0 +1,52 @@
+//! JSON for methods that only have the codec `hessian`. Their values are converted through Hessian,
+//! so the JSON has the Java field names.
+
+use diwan_hessian::{Decoder, Dialect, Encode as _, Encoder, Limits};
+use diwan_java::{from_plain_json, from_value, parse_exact_json};
+use serde_json::Value as Json;
+
+/// Converts the `count` values that `encode` writes to JSON with type markers.
+pub(super) fn to_json(
+    count: usize,
+    encode: &dyn Fn(&mut Encoder<'_>),
+) -> Result<Vec<Json>, String> {
+    let mut bytes = Vec::new();
+    let mut encoder = Encoder::new(Dialect::Final, &mut bytes);
+    encoder.write_constant_names();
+    encode(&mut encoder);
+    drop(encoder);
+    let values = Decoder::with(&bytes, Some(Dialect::Final), Limits::default()).values(count);
+    Ok(values
+        .map_err(|error| error.to_string())?
+        .iter()
+        .map(from_value)
+        .collect())
+}
+
+/// Converts JSON values, each with its Java type if that is known, to consecutive Hessian values.
+pub(super) fn to_hessian<'a>(
+    values: impl Iterator<Item = (&'a Json, Option<&'a str>)>,
+) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    let mut encoder = Encoder::new(Dialect::Final, &mut bytes);
+    for (json, declared) in values {
+        from_plain_json(json, declared)
+            .map_err(|error| error.to_string())?
+            .encode(&mut encoder);
+    }
+    drop(encoder);
+    Ok(bytes)
+}
+
+/// Decodes a JSON response with a method's Hessian decoder.
+pub(crate) fn decode_plain<T>(
+    content: &[u8],
+    limits: Limits,
+    decode: for<'de> fn(&mut Decoder<'de>) -> diwan_hessian::Result<T>,
+) -> Result<T, String> {
+    let json = parse_exact_json(content).map_err(|error| error.to_string())?;
+    let bytes = to_hessian([(&json, None)].into_iter())?;
+    let mut decoder = Decoder::with(&bytes, Some(Dialect::Final), limits);
+    decoder.accept_plain_values();
+    decode(&mut decoder).map_err(|error| error.to_string())
+}

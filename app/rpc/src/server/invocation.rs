@@ -1,0 +1,201 @@
+//! Calls of Java methods by Dubbo2 and Triple, including Dubbo's built-in `$echo` and `$invoke`
+//! (`apache/dubbo:dubbo-rpc/dubbo-rpc-api/src/main/java/org/apache/dubbo/rpc/filter/{EchoFilter,GenericFilter}.java`).
+
+use std::fmt::Display;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Kind, Limits, Value, ValueRef, array_of};
+use diwan_java::{from_plain_json, generalize, realize};
+use diwan_net::Connection;
+
+use super::{Dispatcher, Entry, Finish, MethodEntry, Payload, Rejection, Respond, Sent, Target};
+use crate::Context;
+use crate::binding::ServiceKey;
+
+/// A request whose arguments are consecutive Hessian values.
+pub(crate) struct Invocation<'a> {
+    pub(crate) service: ServiceKey<'a>,
+    pub(crate) method: &'a str,
+    pub(crate) count: usize,
+    pub(crate) arguments: &'a [u8],
+    pub(crate) dialect: Dialect,
+}
+
+impl Dispatcher {
+    /// Runs a request. `is_exact` compares its parameter types with those of a method.
+    pub(crate) fn invoke(
+        &self,
+        call: &Invocation<'_>,
+        is_exact: impl Fn(&MethodEntry) -> bool,
+        mut reply: impl Respond + 'static,
+        context: Arc<Context>,
+    ) {
+        let entry = self.find_by_key(call.service);
+        let open = || Decoder::with(call.arguments, Some(call.dialect), self.limits);
+        let problem = match (entry, call.method, call.count) {
+            (Some(_), "$echo", 1) => match open().value() {
+                Ok(value) => reply.value(Payload::Hessian(&value), &[]).err(),
+                Err(error) => Some(error.to_string()),
+            },
+            (Some(entry), "$invoke" | "$invokeAsync", 3) => {
+                match GenericCall::read(&mut open(), entry, &context) {
+                    Ok(generic) => {
+                        let target =
+                            Target::new(call.service, Some(entry), &generic.method, generic.found);
+                        let finish = if context.entry("generic") == Some(RAW_RETURN) {
+                            Finish::new(reply, context)
+                        } else {
+                            Finish::new(Generalizing(reply), context)
+                        };
+                        let arguments = (&generic.arguments[..], Dialect::Final);
+                        return self.dispatch_hessian(&target, arguments, true, finish);
+                    }
+                    Err(problem) => Some(format!("invalid generic call: {problem}")),
+                }
+            }
+            _ => {
+                let found =
+                    entry.and_then(|entry| entry.find_method(call.method, call.count, is_exact));
+                let target = Target::new(call.service, entry, call.method, found);
+                let arguments = (call.arguments, call.dialect);
+                return self.dispatch_hessian(
+                    &target,
+                    arguments,
+                    false,
+                    Finish::new(reply, context),
+                );
+            }
+        };
+        if let Some(problem) = problem {
+            reply.reject(Rejection::BadRequest, &problem);
+        }
+    }
+}
+
+/// The generic mode in which the result is not converted to maps.
+const RAW_RETURN: &str = "raw.return";
+
+/// The decoded arguments of `$invoke(method, types, arguments)`.
+struct GenericCall<'e> {
+    method: String,
+    found: Option<(&'e MethodEntry, bool)>,
+    arguments: Vec<u8>,
+}
+
+impl<'e> GenericCall<'e> {
+    fn read(
+        decoder: &mut Decoder<'_>,
+        entry: &'e Entry,
+        context: &Context,
+    ) -> Result<Self, String> {
+        let mode = context.entry("generic").unwrap_or("true");
+        if !["true", "false", "", RAW_RETURN].contains(&mode) {
+            return Err(format!(
+                "the mode {mode:?} is not supported; use generic=true"
+            ));
+        }
+        let values = decoder.values(3).map_err(|error| error.to_string())?;
+        let (types, given) = (&values[1], &values[2]);
+        let method = values[0]
+            .as_str()
+            .ok_or("the method name is not a string")?;
+        let types = types
+            .items()
+            .map(|name| class_name(name.as_str().unwrap_or_default()));
+        let types: Vec<String> = types.take(given.items().len()).collect();
+        // A caller may leave out the types of a method that is not overloaded.
+        let found = entry.find_method(method, given.items().len(), |method| {
+            types.is_empty() || method.descriptor.signatures == types
+        });
+        let mut arguments = Vec::new();
+        let mut encoder = Encoder::new(Dialect::Final, &mut arguments);
+        let declared = found
+            .iter()
+            .flat_map(|(method, _)| &method.descriptor.signatures);
+        for (value, declared) in given.items().zip(declared) {
+            write_argument(value, declared, &mut encoder)?;
+        }
+        drop(encoder);
+        Ok(Self {
+            method: method.to_owned(),
+            found,
+            arguments,
+        })
+    }
+}
+
+/// Converts a type as written in Java source, such as `int[]`, to its class name.
+fn class_name(name: &str) -> String {
+    /// The JVM's limit.
+    const DIMENSIONS_MAX: usize = 255;
+    let element = name.trim_end_matches("[]");
+    let dimensions = ((name.len() - element.len()) / 2).min(DIMENSIONS_MAX);
+    (0..dimensions).fold(element.to_owned(), |name, _| array_of(&name))
+}
+
+fn write_argument(
+    value: ValueRef<'_>,
+    declared: &str,
+    encoder: &mut Encoder<'_>,
+) -> Result<(), String> {
+    match value.kind() {
+        // Gateways pass numbers and dates as strings.
+        Kind::Str(text) => from_plain_json(&text.into(), Some(declared))
+            .map(|converted| converted.encode(encoder))
+            .map_err(|error| error.to_string()),
+        _ => realize(value, encoder).map_err(|error| error.to_string()),
+    }
+}
+
+/// Sends the result of a generic call, in which the application's objects are maps.
+struct Generalizing<R>(R);
+
+impl<R: Respond> Respond for Generalizing<R> {
+    fn connection(&self) -> &Rc<Connection> {
+        self.0.connection()
+    }
+
+    fn defer(&mut self) {
+        self.0.defer();
+    }
+
+    fn codec(&self) -> u8 {
+        self.0.codec()
+    }
+
+    fn value(&mut self, value: Payload<'_>, entries: &[(String, String)]) -> Sent {
+        let Payload::Hessian(value) = value else {
+            return self.0.value(value, entries);
+        };
+        let (mut typed, mut general) = (Vec::new(), Vec::new());
+        let mut encoder = Encoder::new(Dialect::Final, &mut typed);
+        encoder.write_constant_names();
+        value.encode(&mut encoder);
+        drop(encoder);
+        generalize(
+            decode(&typed)?.root(),
+            &mut Encoder::new(Dialect::Final, &mut general),
+        )
+        .map_err(|error| error.to_string())?;
+        self.0.value(Payload::Hessian(&decode(&general)?), entries)
+    }
+
+    fn exception(
+        &mut self,
+        hessian: Option<&dyn Encode>,
+        message: &dyn Display,
+        entries: &[(String, String)],
+    ) -> Sent {
+        self.0.exception(hessian, message, entries)
+    }
+
+    fn reject(&mut self, rejection: Rejection, message: &str) -> Option<usize> {
+        self.0.reject(rejection, message)
+    }
+}
+
+fn decode(bytes: &[u8]) -> Result<Value<'_>, String> {
+    let mut decoder = Decoder::with(bytes, Some(Dialect::Final), Limits::default());
+    decoder.value().map_err(|error| error.to_string())
+}

@@ -1,0 +1,503 @@
+//! The consumer side of Triple.
+
+use std::borrow::Cow;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use diwan_hessian::Throwable;
+use diwan_net::bolt::{CallError, ClientOptions, PeerState};
+use diwan_net::{Socket, Workers};
+use diwan_sofarpc::names::{METHOD_NAME, TARGET_SERVICE, codec};
+use diwan_triple::{Code, Status, format_timeout, names};
+use h2::client::ResponseFuture;
+use h2::{Reason, SendStream};
+use http::{HeaderMap, StatusCode};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
+
+use super::encoding::{Variant, framed};
+use super::transport::{
+    Budget, CONNECTION_WINDOW_BYTES, Messages, ReadError, STREAM_WINDOW_BYTES, status_in, write,
+};
+use crate::client::{
+    Body, CallFuture, Channel, ClientMethod, Failure, Job, Jobs, Link, Pending, Provider, Request,
+    Response, Serving, shared_workers,
+};
+use crate::{ErrorKind, NoException, SetupError, Streaming, headers};
+
+/// The class of an exception of which only a gRPC status was transmitted.
+const STATUS_EXCEPTION: &str = "io.grpc.StatusRuntimeException";
+
+pub(crate) fn connect(
+    provider: &Provider,
+    options: &ClientOptions,
+) -> Result<Arc<dyn Channel>, SetupError> {
+    let tls = options.tls.as_ref().map(|tls| tls.with_alpn(&[b"h2"]));
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    Ok(Arc::new(TripleChannel {
+        link: Link::start(
+            provider.addr,
+            &ClientOptions {
+                tls,
+                ..options.clone()
+            },
+            serve,
+        )?,
+        workers: shared_workers(provider.addr)?,
+        origin: format!("{scheme}://{}", provider.authority()),
+        variant: if provider.is_sofa() {
+            Variant::Sofa
+        } else {
+            Variant::Dubbo
+        },
+        message_bytes_max: options.session.frame_bytes_max,
+    }))
+}
+
+pub(crate) struct TripleChannel {
+    link: Link<Queued>,
+    workers: &'static Workers,
+    origin: String,
+    variant: Variant,
+    message_bytes_max: usize,
+}
+
+/// A call that has not been started.
+struct Queued(http::Request<()>, Purpose);
+
+enum Purpose {
+    Unary(Bytes, Reader, Pending),
+    Stream(oneshot::Sender<Result<Streams, Failure>>),
+}
+
+type Streams = (ResponseFuture, SendStream<Bytes>);
+
+impl Job for Queued {
+    fn fail(self, failure: Failure) {
+        match self.1 {
+            Purpose::Unary(.., pending) => pending.complete(Err(failure)),
+            Purpose::Stream(opened) => drop(opened.send(Err(failure))),
+        }
+    }
+}
+
+impl TripleChannel {
+    fn head(
+        &self,
+        request: &Request<'_>,
+        timeout: Option<Duration>,
+    ) -> Result<http::Request<()>, Failure> {
+        let (service, method, entries) = (request.service, request.call.method, request.entries);
+        let head = http::Request::post(format!("{}/{}/{method}", self.origin, service.interface));
+        let head = head
+            .header("content-type", names::GRPC_PROTO)
+            .header("te", "trailers");
+        let mut head = head.body(()).map_err(|error| Failure::unsendable(&error))?;
+        let fields = head.headers_mut();
+        // Baggage must not be able to redirect the call.
+        let is_reserved = |key: &str| {
+            ["grpc-", "tri-service-", "sofa_head_"]
+                .iter()
+                .any(|start| key.to_ascii_lowercase().starts_with(start))
+        };
+        headers::extend(
+            fields,
+            entries.attachments().filter(|(key, _)| !is_reserved(key)),
+        );
+        let application = entries.application().unwrap_or_default();
+        headers::extend(
+            fields,
+            entries
+                .trace()
+                .map(|trace| trace.to_triple(application))
+                .unwrap_or_default(),
+        );
+        let (unique_name, timeout) = (
+            service.unique_name(),
+            timeout.map(format_timeout).unwrap_or_default(),
+        );
+        let mut own = vec![
+            (names::TIMEOUT, &*timeout),
+            (names::APPLICATION, application),
+        ];
+        match self.variant {
+            Variant::Dubbo => own.extend([
+                (names::VERSION, service.version.unwrap_or_default()),
+                (names::GROUP, service.group),
+            ]),
+            Variant::Sofa => own.extend([
+                (names::VERSION, service.group),
+                (TARGET_SERVICE, &unique_name),
+                (METHOD_NAME, method),
+            ]),
+        }
+        headers::extend(
+            fields,
+            own.into_iter().filter(|(_, value)| !value.is_empty()),
+        );
+        Ok(head)
+    }
+
+    fn reader(&self, is_protobuf: bool) -> Reader {
+        Reader {
+            addr: self.link.addr,
+            wrapper: (!is_protobuf).then_some(self.variant),
+            message_bytes_max: self.message_bytes_max,
+        }
+    }
+
+    /// Sends the headers of a streaming call.
+    pub(crate) async fn open(
+        &self,
+        request: &Request<'_>,
+        timeout: Option<Duration>,
+        is_protobuf: bool,
+    ) -> Result<Opened, Failure> {
+        let addr = self.link.addr;
+        let permit = Pending::permit(addr, &self.link.permits)?;
+        let (opened, streams) = oneshot::channel();
+        self.link.send(Queued(
+            self.head(request, timeout)?,
+            Purpose::Stream(opened),
+        ));
+        Ok(Opened {
+            streams: streams
+                .await
+                .map_err(|_| Failure::closed(addr, &"the client has stopped"))??,
+            reader: self.reader(is_protobuf),
+            timeout,
+            workers: self.workers,
+            permit,
+        })
+    }
+}
+
+impl Channel for TripleChannel {
+    fn state(&self) -> PeerState {
+        self.link.state()
+    }
+
+    fn call(&self, request: &Request<'_>) -> Result<(usize, CallFuture), Failure> {
+        let call = request.call;
+        let protobuf = (call.content)(codec::PROTOBUF);
+        let reader = self.reader(protobuf.is_some());
+        let message = match protobuf {
+            Some(message) => message.map(|message| framed(&message)),
+            None => (self
+                .variant
+                .wrap_arguments(call.signatures, call.required_hessian()?))
+            .map_err(|error| error.to_string()),
+        };
+        let message = message.map_err(|problem| Failure::unsendable(&problem))?;
+        let (head, bytes) = (self.head(request, Some(request.timeout))?, message.len());
+        let (pending, response) = Pending::new(self.link.addr, &self.link.permits, request)?;
+        self.link
+            .send(Queued(head, Purpose::Unary(message, reader, pending)));
+        Ok((bytes, response))
+    }
+
+    fn as_triple(&self) -> Option<&TripleChannel> {
+        Some(self)
+    }
+}
+
+fn serve(socket: Socket, jobs: Rc<Jobs<Queued>>, options: &ClientOptions) -> Serving {
+    // gRPC servers close a connection that sends frequent pings. A connection counts as dead
+    // instead if a call times out and nothing has arrived for this long.
+    let silence_max = options
+        .heartbeat_interval
+        .saturating_mul(options.heartbeat_failures_max);
+    Box::pin(async move {
+        let connection = socket.connection().clone();
+        let handshake = h2::client::Builder::new()
+            .enable_push(false)
+            .initial_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .handshake::<_, Bytes>(socket);
+        let (sender, http2) = match handshake.await {
+            Ok(both) => both,
+            Err(error) => return Some(error.to_string()),
+        };
+        // The task ends when the connection has no sender and no stream left.
+        let mut driver = tokio::task::spawn_local(http2);
+        let timed_out = Rc::new(Notify::new());
+        loop {
+            let job = tokio::select! {
+                biased;
+                _ = &mut driver => return Some("closed by the peer".to_owned()),
+                () = timed_out.notified() => match connection.last_read().elapsed() {
+                    silence if silence > silence_max => return Some(format!("no data for {silence:?}")),
+                    _ => continue,
+                },
+                job = jobs.next() => job?,
+            };
+            // A new handle is ready immediately, unless the server has announced its shutdown.
+            let mut sender = match sender.clone().ready().await {
+                Ok(sender) => sender,
+                Err(error) => {
+                    jobs.put_back(job);
+                    return Some(error.to_string());
+                }
+            };
+            let mut start = |head| {
+                sender
+                    .send_request(head, false)
+                    .map_err(|error| Failure::unsendable(&error))
+            };
+            let Queued(head, purpose) = job;
+            match purpose {
+                Purpose::Stream(opened) => drop(opened.send(start(head))),
+                Purpose::Unary(.., pending) if pending.is_abandoned() => {}
+                Purpose::Unary(message, reader, pending) => {
+                    let (streams, timed_out) = (start(head), timed_out.clone());
+                    tokio::task::spawn_local(async move {
+                        if pending
+                            .run(async { reader.unary(streams?, message).await })
+                            .await
+                        {
+                            timed_out.notify_one();
+                        }
+                    });
+                }
+            }
+        }
+    })
+}
+
+/// Decodes the response of one call.
+#[derive(Clone, Copy)]
+struct Reader {
+    addr: SocketAddr,
+    /// `None` for protobuf messages.
+    wrapper: Option<Variant>,
+    message_bytes_max: usize,
+}
+
+impl Reader {
+    async fn unary(
+        self,
+        (response, mut stream): Streams,
+        message: Bytes,
+    ) -> Result<Response, Failure> {
+        // If this fails, the response has the reason.
+        let _ = stream.send_data(message, true);
+        let mut only = None;
+        let keep = async |body| match only.replace(body) {
+            None => Ok(()),
+            Some(_) => Err(Failure::unreadable(
+                &"a unary call has several response messages",
+            )),
+        };
+        let entries = self.read(response, keep).await?;
+        let body = only.ok_or_else(|| Failure::unreadable(&"the response has no message"))?;
+        Ok(Response { body, entries })
+    }
+
+    /// Passes each message to `deliver`, followed by the exception if the status is one. Returns
+    /// the headers and trailers.
+    async fn read(
+        self,
+        response: ResponseFuture,
+        mut deliver: impl AsyncFnMut(Body) -> Result<(), Failure>,
+    ) -> Result<Vec<(String, String)>, Failure> {
+        let (head, body) = response
+            .await
+            .map_err(|error| self.failure(&error))?
+            .into_parts();
+        let mut fields = head.headers;
+        if head.status != StatusCode::OK && !fields.contains_key(names::STATUS) {
+            let kind = if head.status == StatusCode::NOT_FOUND {
+                ErrorKind::NotFound
+            } else {
+                ErrorKind::Server
+            };
+            return Err(Failure::new(kind, format!("HTTP status {}", head.status)));
+        }
+        let is_exception =
+            headers::text(&fields, names::EXCEPTION_CODE).is_some_and(|code| code != "0");
+        let mut messages = Messages::new(body, Budget::new(self.message_bytes_max));
+        // A server that gives up in the middle of a message explains that in its status.
+        let mut truncated = None;
+        loop {
+            match messages.next().await {
+                Ok(Some(message)) => deliver(self.body(&message, is_exception)?).await?,
+                Ok(None) => break,
+                Err(ReadError::Stream(_)) if fields.contains_key(names::STATUS) => break,
+                Err(ReadError::Stream(error)) => return Err(self.failure(&error)),
+                Err(error @ ReadError::Framing(diwan_triple::FramingError::Truncated(_))) => {
+                    truncated = Some(Failure::unreadable(&error));
+                    break;
+                }
+                Err(error) => return Err(Failure::unreadable(&error)),
+            }
+        }
+        if !fields.contains_key(names::STATUS) {
+            fields.extend(
+                messages
+                    .body
+                    .trailers()
+                    .await
+                    .map_err(|error| self.failure(&error))?
+                    .unwrap_or_default(),
+            );
+        }
+        match status_in(&fields)
+            .ok_or_else(|| Failure::unreadable(&"the response has no grpc-status"))?
+        {
+            Status { code: Code::OK, .. } => truncated.map_or(Ok(()), Err)?,
+            status => deliver(Body::Thrown(Box::new(exception(status, &fields)?))).await?,
+        }
+        Ok(headers::entries(&fields).collect())
+    }
+
+    fn body(self, message: &[u8], is_exception: bool) -> Result<Body, Failure> {
+        let Some(variant) = self.wrapper else {
+            return Ok(Body::Content(codec::PROTOBUF, message.to_vec()));
+        };
+        let value = variant
+            .unwrap_result(message)
+            .map_err(|problem| Failure::unreadable(&problem))?;
+        let body = if is_exception {
+            Body::Exception
+        } else {
+            Body::Value
+        };
+        Ok(body(variant.dialect(), value))
+    }
+
+    fn failure(self, error: &h2::Error) -> Failure {
+        // In both cases HTTP/2 guarantees that the server has not processed the request.
+        if error.is_remote()
+            && (error.is_go_away() || error.reason() == Some(Reason::REFUSED_STREAM))
+        {
+            let (addr, reason) = (self.addr, error.to_string());
+            return CallError::NotConnected { addr, reason }.into();
+        }
+        Failure::closed(self.addr, error)
+    }
+}
+
+/// Converts an error status to the method's exception, or to a failure of the call.
+fn exception(Status { code, message }: Status, fields: &HeaderMap) -> Result<Throwable, Failure> {
+    if let Some(kind) = headers::marked_kind(fields) {
+        return Err(Failure::new(kind, message));
+    }
+    let described = format!("gRPC status {}: {message}", code.0);
+    let kind = match code {
+        Code::UNKNOWN => return Ok(Throwable::new(STATUS_EXCEPTION, message)),
+        Code::UNIMPLEMENTED => ErrorKind::NotFound,
+        Code::DEADLINE_EXCEEDED => ErrorKind::Timeout,
+        Code::CANCELLED | Code::INTERNAL | Code::UNAVAILABLE | Code::RESOURCE_EXHAUSTED => {
+            ErrorKind::Server
+        }
+        _ => return Ok(Throwable::new(STATUS_EXCEPTION, described)),
+    };
+    Err(Failure::new(kind, described))
+}
+
+/// The response messages of a streaming call. Dropping the receiver cancels the call.
+pub(crate) type Responses = mpsc::Receiver<Result<Body, Failure>>;
+
+/// A streaming call whose headers have been sent.
+pub(crate) struct Opened {
+    streams: Streams,
+    reader: Reader,
+    timeout: Option<Duration>,
+    workers: &'static Workers,
+    permit: OwnedSemaphorePermit,
+}
+
+impl Opened {
+    /// Starts sending `requests` and receiving the responses.
+    pub(crate) fn start<A: Send + 'static, T>(
+        self,
+        requests: Streaming<A>,
+        method: &ClientMethod<A, T, NoException>,
+    ) -> Responses {
+        let protobuf = method
+            .codecs
+            .protobuf
+            .as_ref()
+            .map(|protobuf| protobuf.encode_arguments);
+        let hessian = method
+            .codecs
+            .hessian
+            .as_ref()
+            .map(|hessian| hessian.encode_arguments);
+        let (wrapper, types): (_, Vec<Cow<'static, str>>) =
+            (self.reader.wrapper, method.signatures.clone());
+        let messages = requests.map(move |request| match (protobuf, wrapper.zip(hessian)) {
+            (Some(encode), _) => encode(&request).map(|message| framed(&message)),
+            (_, Some((variant, encode))) => {
+                let wrapped = variant.wrap_arguments(&types, &|encoder| encode(&request, encoder));
+                wrapped.map_err(|error| error.to_string())
+            }
+            _ => Err("Triple needs the codec `hessian` or `protobuf`".to_owned()),
+        });
+        let (deliver, responses) = mpsc::channel(1);
+        let workers = self.workers;
+        workers.spawn_connection(move |_| async move {
+            let outcome = tokio::select! {
+                () = deliver.closed() => return,
+                outcome = self.exchange(messages, &deliver) => outcome,
+            };
+            if let Err(failure) = outcome {
+                let _ = deliver.send(Err(failure)).await;
+            }
+        });
+        responses
+    }
+
+    /// Runs the call. Its streams are dropped afterwards, which resets them if they are still open.
+    async fn exchange(
+        self,
+        mut messages: Streaming<Result<Bytes, String>>,
+        deliver: &mpsc::Sender<Result<Body, Failure>>,
+    ) -> Result<(), Failure> {
+        let Self {
+            streams: (response, mut stream),
+            reader,
+            timeout,
+            permit: _permit,
+            ..
+        } = self;
+        let send = async {
+            // An error of the request stream cancels the call, so that the server does not mistake
+            // a part of the requests for all of them.
+            let cancelled = |problem: String| {
+                Failure::new(
+                    ErrorKind::Codec,
+                    format!("the request stream failed: {problem}"),
+                )
+            };
+            while let Some(message) = messages
+                .message()
+                .await
+                .map_err(|error| cancelled(error.to_string()))?
+            {
+                if write(&mut stream, message.map_err(cancelled)?, Duration::MAX)
+                    .await
+                    .is_err()
+                {
+                    break;
+                }
+            }
+            let _ = stream.send_data(Bytes::new(), true);
+            drop(messages);
+            std::future::pending().await
+        };
+        let receive = reader.read(response, async |body| {
+            // If the receiver is gone, the caller of this method notices it.
+            let _ = deliver.send(Ok(body)).await;
+            Ok(())
+        });
+        let (addr, timeout) = (reader.addr, timeout.unwrap_or(Duration::MAX));
+        tokio::select! {
+            failed = send => failed,
+            received = receive => received.map(drop),
+            () = tokio::time::sleep(timeout) => Err(CallError::Timeout { addr, timeout }.into()),
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! The response to a Triple request.
+
+use std::fmt::Display;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use diwan_hessian::Encode;
+use diwan_net::{Connection, Stats};
+use diwan_sofarpc::names::codec;
+use diwan_triple::{Code, Status, names};
+use h2::SendStream;
+use h2::server::SendResponse;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Response};
+
+use super::ServerStreams;
+use super::encoding::{Variant, framed};
+use super::transport::{Messages, WriteError, insert_status, write};
+use crate::headers;
+use crate::server::{InFlight, Payload, Rejection, Respond, Sent};
+
+/// A message up to this size is handed to the connection without waiting for flow control.
+const UNCONTROLLED_BYTES_MAX: usize = 16 << 10;
+/// The declared type of a unary result. Java clients use the return type of their own method.
+const ANY_TYPE: &str = "java.lang.Object";
+
+/// The sending half of a call. Dropping it before the status has been sent resets the stream.
+pub(super) struct Writer {
+    respond: SendResponse<Bytes>,
+    /// Set once the response headers have been sent.
+    stream: Option<SendStream<Bytes>>,
+    in_flight: InFlight,
+}
+
+fn response_head() -> Response<()> {
+    let mut head = Response::new(());
+    head.headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static(names::GRPC));
+    head
+}
+
+impl Writer {
+    pub(super) fn new(respond: SendResponse<Bytes>, connection: &Rc<Connection>) -> Self {
+        Self {
+            respond,
+            stream: None,
+            in_flight: InFlight::begin(connection),
+        }
+    }
+
+    pub(super) fn connection(&self) -> &Rc<Connection> {
+        self.in_flight.connection()
+    }
+
+    /// Sends the response headers unless they have been sent.
+    pub(super) fn begin(
+        &mut self,
+        head: impl FnOnce() -> Response<()>,
+    ) -> Option<&mut SendStream<Bytes>> {
+        if self.stream.is_none() {
+            self.stream = self.respond.send_response(head(), false).ok();
+        }
+        self.stream.as_mut()
+    }
+
+    /// Sends a framed message. The error is the status with which the call must end.
+    pub(super) async fn write(&mut self, message: Bytes) -> Result<(), Status> {
+        let timeout = self.connection().limits().write_timeout;
+        let written = match self.begin(response_head) {
+            Some(stream) => write(stream, message, timeout).await,
+            None => Err(WriteError::Closed),
+        };
+        written.map_err(|error| match error {
+            WriteError::Closed => cancelled(),
+            WriteError::Stalled => {
+                Stats::add(&self.connection().stats().reader_slow, 1);
+                Status::new(
+                    Code::RESOURCE_EXHAUSTED,
+                    format!("the client has not read for {timeout:?}"),
+                )
+            }
+        })
+    }
+
+    /// Waits until the client has cancelled the call or the connection has closed.
+    pub(super) async fn cancelled(&mut self) -> Status {
+        let reset = std::future::poll_fn(|cx| match &mut self.stream {
+            Some(stream) => stream.poll_reset(cx),
+            None => self.respond.poll_reset(cx),
+        });
+        let _ = reset.await;
+        cancelled()
+    }
+
+    /// Ends the call. Errors are ignored, because they mean that the client is gone.
+    pub(super) fn finish(mut self, status: &Status, mut trailers: HeaderMap) {
+        insert_status(&mut trailers, status);
+        match &mut self.stream {
+            Some(stream) => drop(stream.send_trailers(trailers)),
+            None => {
+                let mut head = response_head();
+                head.headers_mut().extend(trailers);
+                let _ = self.respond.send_response(head, true);
+            }
+        }
+    }
+
+    /// Sends the headers that precede the messages of a successful call.
+    pub(super) fn begin_stream(&mut self) {
+        self.begin(response_head);
+    }
+
+    /// Sends the only message of a call, and ends it.
+    fn finish_with(mut self, head: Response<()>, message: Bytes, trailers: HeaderMap) {
+        let ok = Status::new(Code::OK, "");
+        let Some(stream) = self.begin(|| head) else {
+            return;
+        };
+        if message.len() <= UNCONTROLLED_BYTES_MAX {
+            let _ = stream.send_data(message, false);
+            return self.finish(&ok, trailers);
+        }
+        tokio::task::spawn_local(async move {
+            let status = self.write(message).await.err().unwrap_or(ok);
+            self.finish(&status, trailers);
+        });
+    }
+
+    /// Ends a call that has no result.
+    pub(super) fn reject(self, rejection: Rejection, code: Code, message: &str) {
+        rejection.count(self.connection(), message);
+        let mut trailers = HeaderMap::new();
+        headers::mark_rejection(&mut trailers, rejection);
+        self.finish(&Status::new(code, message), trailers);
+    }
+}
+
+pub(super) fn cancelled() -> Status {
+    Status::new(Code::CANCELLED, "the client has cancelled the call")
+}
+
+/// Returns the trailers that carry a response's baggage.
+pub(super) fn baggage(variant: Variant, entries: &[(String, String)]) -> HeaderMap {
+    let mut trailers = HeaderMap::new();
+    match variant {
+        Variant::Dubbo => headers::extend_with_baggage(&mut trailers, entries),
+        Variant::Sofa => headers::extend(
+            &mut trailers,
+            entries.iter().map(|(key, value)| (key.as_str(), value)),
+        ),
+    }
+    trailers
+}
+
+/// The response to a request that has been passed to the dispatcher.
+pub(super) struct Reply {
+    pub(super) connection: Rc<Connection>,
+    pub(super) writer: Option<Writer>,
+    /// The request messages of a streaming call.
+    pub(super) messages: Option<(Messages, diwan_hessian::Limits)>,
+    pub(super) variant: Variant,
+    pub(super) is_protobuf: bool,
+}
+
+impl Reply {
+    fn send(&mut self, head: Response<()>, message: Bytes, entries: &[(String, String)]) -> Sent {
+        let bytes = message.len();
+        if let Some(writer) = self.writer.take() {
+            writer.finish_with(head, message, baggage(self.variant, entries));
+        }
+        Ok(bytes)
+    }
+}
+
+impl Respond for Reply {
+    fn connection(&self) -> &Rc<Connection> {
+        &self.connection
+    }
+
+    fn codec(&self) -> u8 {
+        if self.is_protobuf {
+            codec::PROTOBUF
+        } else {
+            codec::HESSIAN2
+        }
+    }
+
+    fn value(&mut self, value: Payload<'_>, entries: &[(String, String)]) -> Sent {
+        let message = match value {
+            Payload::Hessian(value) => self.variant.wrap_result(value, ANY_TYPE),
+            Payload::Content(message) => framed(message),
+        };
+        self.send(response_head(), message, entries)
+    }
+
+    fn exception(
+        &mut self,
+        hessian: Option<&dyn Encode>,
+        message: &dyn Display,
+        entries: &[(String, String)],
+    ) -> Sent {
+        // Only Dubbo's wrappers can carry an exception object.
+        if let (Some(exception), Variant::Dubbo) = (hessian, self.variant) {
+            let (mut head, code) = (
+                response_head(),
+                HeaderValue::from_static(names::BUSINESS_EXCEPTION),
+            );
+            head.headers_mut().insert(names::EXCEPTION_CODE, code);
+            return self.send(head, self.variant.wrap_result(exception, ANY_TYPE), entries);
+        }
+        if let Some(writer) = self.writer.take() {
+            writer.finish(
+                &Status::new(Code::UNKNOWN, message.to_string()),
+                baggage(self.variant, entries),
+            );
+        }
+        Ok(0)
+    }
+
+    fn reject(&mut self, rejection: Rejection, message: &str) -> Option<usize> {
+        let code = match rejection {
+            Rejection::NotFound => Code::UNIMPLEMENTED,
+            Rejection::BadRequest => Code::INVALID_ARGUMENT,
+            Rejection::Filter => Code::PERMISSION_DENIED,
+            Rejection::Limit => Code::RESOURCE_EXHAUSTED,
+            Rejection::Busy => Code::UNAVAILABLE,
+            Rejection::Unencodable | Rejection::Panic => Code::INTERNAL,
+        };
+        self.writer.take()?.reject(rejection, code, message);
+        None
+    }
+
+    fn take_streams(&mut self) -> Option<ServerStreams> {
+        let (messages, limits) = self.messages.take()?;
+        Some(ServerStreams {
+            messages,
+            writer: self.writer.take()?,
+            variant: self.variant,
+            is_protobuf: self.is_protobuf,
+            limits,
+        })
+    }
+}

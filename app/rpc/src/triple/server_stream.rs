@@ -1,0 +1,218 @@
+//! Streaming methods on the server. Every kind of streaming method is handled as a function from a
+//! request stream to a response stream.
+
+use std::borrow::Cow;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+
+use bytes::Bytes;
+use diwan_hessian::{Decoder, Limits};
+use diwan_triple::{Code, Status};
+use futures_util::stream::unfold;
+
+use super::encoding::{Variant, framed};
+use super::reply::{Writer, baggage};
+use super::streaming::failure;
+use super::transport::{Messages, ReadError};
+use crate::codec::{Codecs, MethodInfo};
+use crate::server::{Finish, Incoming, MethodWorker, Outcome, Rejection};
+use crate::{Context, ErrorKind, NoException, RpcError, Streaming};
+
+/// Both directions of a streaming call.
+pub(crate) struct ServerStreams {
+    pub(super) messages: Messages,
+    pub(super) writer: Writer,
+    pub(super) variant: Variant,
+    pub(super) is_protobuf: bool,
+    pub(super) limits: Limits,
+}
+
+struct StreamMethod<A, T, F> {
+    codecs: Arc<Codecs<A, T, NoException>>,
+    /// The Java class of a response message, which SOFARPC's client loads.
+    java_type: Cow<'static, str>,
+    run: F,
+}
+
+/// Creates the per-worker handler of a streaming method, whose request messages are `A` and whose
+/// response messages are `T`.
+#[doc(hidden)]
+pub fn stream_method<A, T, F, Fut>(
+    codecs: Codecs<A, T, NoException>,
+    java_type: Cow<'static, str>,
+    run: F,
+) -> Rc<dyn MethodWorker>
+where
+    A: Send + 'static,
+    T: Send + 'static,
+    F: Fn(Streaming<A>) -> Fut + 'static,
+    Fut: Future<Output = Result<Streaming<T>, RpcError>> + Send + 'static,
+{
+    Rc::new(StreamMethod {
+        codecs: Arc::new(codecs),
+        java_type,
+        run,
+    })
+}
+
+impl<A, T, F, Fut> MethodWorker for StreamMethod<A, T, F>
+where
+    A: Send + 'static,
+    T: Send + 'static,
+    F: Fn(Streaming<A>) -> Fut + 'static,
+    Fut: Future<Output = Result<Streaming<T>, RpcError>> + 'static,
+{
+    fn info(&self) -> MethodInfo {
+        MethodInfo {
+            is_stream: true,
+            ..self.codecs.info()
+        }
+    }
+
+    fn call(self: Rc<Self>, incoming: Incoming<'_, '_>) {
+        let mut finish = incoming.finish;
+        finish.reply().defer();
+        tokio::task::spawn_local(async move {
+            if !finish.until_it_may_begin().await {
+                return;
+            }
+            match finish.reply().take_streams() {
+                Some(streams) => self.serve(streams, finish).await,
+                None => finish.reject(
+                    Rejection::BadRequest,
+                    "a streaming method can only be called over Triple",
+                ),
+            }
+        });
+    }
+}
+
+impl<A, T, F, Fut> StreamMethod<A, T, F>
+where
+    A: Send + 'static,
+    T: Send + 'static,
+    F: Fn(Streaming<A>) -> Fut,
+    Fut: Future<Output = Result<Streaming<T>, RpcError>>,
+{
+    async fn serve(&self, streams: ServerStreams, mut finish: Finish) {
+        let ServerStreams {
+            messages,
+            mut writer,
+            variant,
+            is_protobuf,
+            limits,
+        } = streams;
+        let codecs = self.codecs.clone();
+        let requests = requests(messages, move |message| {
+            match (&codecs.protobuf, &codecs.hessian) {
+                (Some(protobuf), _) => (protobuf.decode_arguments)(message),
+                (_, Some(hessian)) => {
+                    let (_, arguments) = variant.unwrap_arguments(message, limits)?;
+                    let mut decoder = Decoder::with(&arguments, Some(variant.dialect()), limits);
+                    (hessian.decode_arguments)(&mut decoder).map_err(|error| error.to_string())
+                }
+                _ => Err("Triple needs the codec `hessian` or `protobuf`".to_owned()),
+            }
+        });
+        let respond = async {
+            let mut responses = until_cancelled((self.run)(requests), &mut writer).await?;
+            writer.begin_stream();
+            while let Some(item) = until_cancelled(responses.message(), &mut writer).await? {
+                let message = self.encode(&item, variant, is_protobuf);
+                writer
+                    .write(message.map_err(|problem| Status::new(Code::INTERNAL, problem))?)
+                    .await?;
+            }
+            Ok(())
+        };
+        let status = supervised(respond, finish.context.as_ref()).await;
+        let outcome = match status.code {
+            Code::OK => Outcome::Value,
+            Code::UNKNOWN => Outcome::Exception,
+            _ => Outcome::Failed,
+        };
+        writer.finish(&status, baggage(variant, &finish.take_baggage()));
+        finish.report(outcome);
+    }
+
+    fn encode(&self, item: &T, variant: Variant, is_protobuf: bool) -> Result<Bytes, String> {
+        match (&self.codecs.protobuf, &self.codecs.hessian) {
+            (Some(protobuf), _) if is_protobuf => Ok(framed(&(protobuf.encode_value)(item)?)),
+            (_, Some(hessian)) => {
+                Ok(variant.wrap_result((hessian.encode_value)(item), &self.java_type))
+            }
+            _ => Err("Triple needs the codec `hessian` or `protobuf`".to_owned()),
+        }
+    }
+}
+
+/// Returns the request stream. It reads from the connection only when it is polled.
+fn requests<A: Send + 'static>(
+    messages: Messages,
+    decode: impl Fn(&[u8]) -> Result<A, String> + Send + 'static,
+) -> Streaming<A> {
+    Streaming::new(unfold(Some((messages, decode)), |state| async move {
+        let (mut messages, decode) = state?;
+        let item = match messages.next().await.transpose()? {
+            Ok(message) => decode(&message).map_err(|problem| failure(ErrorKind::Codec, problem)),
+            Err(ReadError::Stream(error)) => {
+                Err(failure(ErrorKind::ConnectionClosed, error.to_string()))
+            }
+            Err(error) => Err(failure(ErrorKind::Codec, error.to_string())),
+        };
+        let rest = item.is_ok().then_some((messages, decode));
+        Some((item, rest))
+    }))
+}
+
+/// Runs a step of the method, and drops it if the client cancels the call.
+async fn until_cancelled<R>(
+    step: impl Future<Output = Result<R, RpcError>>,
+    writer: &mut Writer,
+) -> Result<R, Status> {
+    let outcome = tokio::select! {
+        biased;
+        status = writer.cancelled() => return Err(status),
+        outcome = step => outcome,
+    };
+    outcome.map_err(|error| match error {
+        RpcError::Thrown(thrown) => {
+            Status::new(Code::UNKNOWN, thrown.message.unwrap_or(thrown.class))
+        }
+        error if error.kind() == Some(ErrorKind::Codec) => {
+            Status::new(Code::INVALID_ARGUMENT, error.to_string())
+        }
+        error => Status::new(Code::UNKNOWN, error.to_string()),
+    })
+}
+
+/// Runs a call in its context until it finishes, panics or reaches its deadline.
+async fn supervised(
+    call: impl Future<Output = Result<(), Status>>,
+    context: Option<&Arc<Context>>,
+) -> Status {
+    let mut call = pin!(call);
+    let guarded = poll_fn(|cx| {
+        let poll = AssertUnwindSafe(|| Context::scope(context, || call.as_mut().poll(cx)));
+        catch_unwind(poll).unwrap_or_else(|_| {
+            Poll::Ready(Err(Status::new(Code::INTERNAL, "the method panicked")))
+        })
+    });
+    let late = |_| {
+        Err(Status::new(
+            Code::DEADLINE_EXCEEDED,
+            "the deadline has expired",
+        ))
+    };
+    let outcome = match context.and_then(|context| context.deadline()) {
+        Some(deadline) => tokio::time::timeout_at(deadline, guarded)
+            .await
+            .unwrap_or_else(late),
+        None => guarded.await,
+    };
+    outcome.err().unwrap_or(Status::new(Code::OK, ""))
+}

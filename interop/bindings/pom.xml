@@ -1,0 +1,54 @@
+<?xml version="1.0" encoding="UTF-8"?>
+<!-- Dubbo, and the libraries of SOFARPC's Triple binding. The services and test cases are those of ../java, which is built first. -->
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>com.diwan.interop</groupId>
+  <artifactId>interop-bindings</artifactId>
+  <version>1</version>
+  <properties>
+    <maven.compiler.release>17</maven.compiler.release>
+    <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
+  </properties>
+  <dependencies>
+    <dependency><groupId>org.apache.dubbo</groupId><artifactId>dubbo</artifactId><version>3.3.6</version></dependency>
+    <!-- Dubbo 3.3.6 comes with 4.0.4, which writes eight bytes into each `float` field that it reads, also from another Dubbo. -->
+    <dependency><groupId>org.apache.dubbo</groupId><artifactId>hessian-lite</artifactId><version>4.0.5</version></dependency>
+    <dependency><groupId>com.google.protobuf</groupId><artifactId>protobuf-java</artifactId><version>3.25.5</version></dependency>
+    <dependency><groupId>io.grpc</groupId><artifactId>grpc-netty-shaded</artifactId><version>1.53.0</version></dependency>
+    <dependency><groupId>com.alibaba.nacos</groupId><artifactId>nacos-client</artifactId><version>2.5.2</version></dependency>
+    <dependency><groupId>org.apache.curator</groupId><artifactId>curator-x-discovery</artifactId><version>5.8.0</version></dependency>
+    <dependency>
+      <groupId>com.diwan.interop</groupId><artifactId>services</artifactId><version>1</version>
+      <scope>system</scope><systemPath>${basedir}/../java/target/interop-java.jar</systemPath>
+    </dependency>
+    <dependency>
+      <groupId>com.diwan.interop</groupId><artifactId>sofa-rpc</artifactId><version>1</version>
+      <scope>system</scope><systemPath>${basedir}/../java/target/lib/sofa-rpc-all-5.13.2.jar</systemPath>
+    </dependency>
+    <dependency>
+      <groupId>com.diwan.interop</groupId><artifactId>jaxrs</artifactId><version>1</version>
+      <scope>system</scope><systemPath>${basedir}/../java/target/lib/jboss-jaxrs-api_2.1_spec-1.0.2.Final.jar</systemPath>
+    </dependency>
+  </dependencies>
+  <build>
+    <plugins>
+      <plugin>
+        <groupId>org.apache.maven.plugins</groupId>
+        <artifactId>maven-compiler-plugin</artifactId>
+        <version>3.11.0</version>
+      </plugin>
+      <plugin>
+        <groupId>org.apache.maven.plugins</groupId>
+        <artifactId>maven-dependency-plugin</artifactId>
+        <version>3.6.1</version>
+        <executions>
+          <execution>
+            <phase>process-classes</phase>
+            <goals><goal>copy-dependencies</goal></goals>
+            <configuration><excludeScope>system</excludeScope><outputDirectory>${project.build.directory}/lib</outputDirectory></configuration>
+          </execution>
+        </executions>
+      </plugin>
+    </plugins>
+  </build>
+</project>

@@ -1,0 +1,107 @@
+//! Fuzz target of this crate. The test suite runs it on seed inputs, and cargo-fuzz runs it from
+//! `fuzz/`.
+
+use bytes::Bytes;
+
+use crate::{Deframer, RequestWrapper, ResponseWrapper, Status, frame, parse_timeout};
+
+/// Returns the messages of a stream that arrives in chunks of `size` bytes.
+fn messages(stream: &[u8], size: usize) -> Vec<Bytes> {
+    let (mut deframer, mut found) = (Deframer::new(1 << 20), Vec::new());
+    for chunk in stream.chunks(size) {
+        deframer.push(Bytes::copy_from_slice(chunk));
+        while let Ok(Some(message)) = deframer.message() {
+            found.push(message);
+        }
+    }
+    found
+}
+
+/// Checks that nothing panics, that the messages do not depend on the chunks, and that wrappers
+/// survive a round trip.
+pub fn fuzz_stream(data: &[u8]) {
+    let found = messages(data, usize::MAX);
+    assert_eq!(found, messages(data, 1 + data.len() % 7));
+    for message in &found {
+        let mut written = Vec::new();
+        if let Ok(request) = RequestWrapper::read(message) {
+            request.write(&mut written);
+            assert_eq!(RequestWrapper::read(&written), Ok(request));
+        }
+        written.clear();
+        if let Ok(response) = ResponseWrapper::read(message) {
+            response.write(&mut written);
+            assert_eq!(ResponseWrapper::read(&written), Ok(response));
+        }
+    }
+    let _ = parse_timeout(data);
+    assert!(Status::read(data, data).encoded_message().is_ascii());
+}
+
+/// Returns the seed corpus: a stream of two wrappers, and a timeout.
+pub fn seeds() -> Vec<Vec<u8>> {
+    let request = RequestWrapper {
+        serialization: "hessian4",
+        arguments: vec![b"\x02hi", b"\x91"],
+        types: vec!["java.lang.String", "int"],
+    };
+    let message = frame(|out| request.write(out));
+    vec![message.repeat(2), b"3000m".to_vec()]
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+    use crate::{Code, FramingError, format_timeout};
+
+    #[test]
+    fn invalid_frames_are_reported() {
+        let limit = 9;
+        for (stream, error) in [
+            (&[1, 0, 0, 0, 0][..], FramingError::Compressed(1)),
+            (
+                &[0, 0, 0, 0, 10],
+                FramingError::TooLarge { bytes: 10, limit },
+            ),
+            (&[0, 0, 0, 0, 2, 7], FramingError::Truncated(6)),
+        ] {
+            let mut deframer = Deframer::new(limit);
+            deframer.push(Bytes::from_static(stream));
+            assert_eq!(
+                deframer.message().and_then(|_| deframer.finish()),
+                Err(error)
+            );
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(50), ..ProptestConfig::default() })]
+
+        #[test]
+        fn messages_survive_any_chunking(sent: Vec<Vec<u8>>, size in 1..40_usize) {
+            let stream: Vec<u8> = sent.iter().flat_map(|one| frame(|out| out.extend(one))).collect();
+            prop_assert_eq!(messages(&stream, size), sent);
+        }
+
+        #[test]
+        fn corrupt_streams_do_not_panic(at: prop::sample::Index, byte: u8) {
+            for mut seed in seeds() {
+                *at.get_mut(&mut seed) = byte;
+                fuzz_stream(&seed);
+            }
+        }
+
+        #[test]
+        fn header_values_survive_a_round_trip(message in ".{0,200}", ms in 1..99_999_999_u64) {
+            let status = Status::new(Code::INTERNAL, message);
+            prop_assert_eq!(Status::read(b"13", status.encoded_message().as_bytes()), status);
+            let timeout = Duration::from_millis(ms);
+            prop_assert_eq!(parse_timeout(format_timeout(timeout).as_bytes()), Some(timeout));
+        }
+    }
+}
