@@ -78,6 +78,8 @@ pub use diwan_macros::main;
 pub use diwan_macros::{guarded, service, traced, transactional};
 pub use diwan_metrics as meter;
 pub use diwan_mq_client as mq;
+#[cfg(feature = "nacos")]
+pub use diwan_nacos_client as config;
 pub use diwan_net as net;
 pub use diwan_rpc as rpc;
 pub use diwan_trace as trace;

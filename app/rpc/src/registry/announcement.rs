@@ -70,6 +70,27 @@ impl Default for Announcement {
 }
 
 impl Announcement {
+    /// Returns the host and port to publish for a server on `addr`. `registry` is the address of the
+    /// registry.
+    pub(super) fn place(
+        &self,
+        addr: SocketAddr,
+        registry: &str,
+    ) -> Result<(String, u16), SetupError> {
+        let host = match &self.host {
+            Some(host) => host.clone(),
+            None if !addr.ip().is_unspecified() => addr.ip().to_string(),
+            None => {
+                let local = local_ip_towards(registry).map_err(|error| SetupError::Io {
+                    addr: registry.to_owned(),
+                    error,
+                })?;
+                local.to_string()
+            }
+        };
+        Ok((host, self.port.unwrap_or(addr.port())))
+    }
+
     /// Formats the registry entry. As in SOFARPC, several parameters are repeated under the names
     /// that its predecessor used.
     pub(crate) fn data(&self, host: &str, port: u16, app: Option<&str>, start_ms: u64) -> String {

@@ -11,7 +11,7 @@ use diwan_net::bolt::ClientOptions;
 use diwan_random::random;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::announcement::{Announcement, local_ip_towards};
+use super::announcement::Announcement;
 use super::driver::{Driver, Input};
 use super::event::{RegistryEvents, RegistryStats};
 use super::state::{GuardRule, Identity, Purpose, RegistId};
@@ -208,19 +208,7 @@ impl RegistryClient {
         announcement: &Announcement,
         addr: SocketAddr,
     ) -> Result<Publication, SetupError> {
-        let host = match &announcement.host {
-            Some(host) => host.clone(),
-            None if !addr.ip().is_unspecified() => addr.ip().to_string(),
-            None => {
-                let registry = &self.shared.registry;
-                let local = local_ip_towards(registry).map_err(|error| SetupError::Io {
-                    addr: registry.clone(),
-                    error,
-                })?;
-                local.to_string()
-            }
-        };
-        let port = announcement.port.unwrap_or(addr.port());
+        let (host, port) = announcement.place(addr, &self.shared.registry)?;
         let app = self.shared.app.as_deref();
         let data = if self.shared.is_zookeeper {
             let place = (host.as_str(), port);

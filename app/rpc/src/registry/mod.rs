@@ -4,6 +4,8 @@
 //! and a server publishes through it with
 //! [`ServerBuilder::register`](crate::ServerBuilder::register).
 //!
+//! `DubboRegistry` is the counterpart for Dubbo's discovery, and needs the feature `dubbo`.
+//!
 //! The state machine in `state/` decides which requests to send and which provider lists consumers
 //! see. It uses no clock and no socket.
 
@@ -11,6 +13,8 @@ mod announcement;
 mod client;
 mod dial;
 mod driver;
+#[cfg(feature = "dubbo")]
+mod dubbo;
 mod event;
 mod exchange;
 mod provider_lists;
@@ -21,6 +25,8 @@ mod zookeeper;
 
 pub use announcement::{Announcement, Warmup};
 pub use client::{Publication, RegistryClient, RegistryOptions, Servers};
+#[cfg(feature = "dubbo")]
+pub use dubbo::{DubboOptions, DubboRegistry, Levels};
 pub use event::{RegistryEvent, RegistryEvents, RegistryStats};
 pub use state::GuardRule;
 pub use zookeeper::ZooKeeper;

@@ -23,14 +23,13 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A registry in which a server can publish its services.
 pub(crate) trait Registrar: Discovery {
-    /// Publishes a service until the returned value is dropped. Returns `None` if the service does
-    /// not belong in this registry.
+    /// Publishes a service until the returned value is dropped.
     fn list(
         &self,
         service: &str,
         announcement: &Announcement,
         addr: SocketAddr,
-    ) -> Result<Option<Box<dyn Listed>>, SetupError>;
+    ) -> Result<Box<dyn Listed>, SetupError>;
 }
 
 /// A published service.
@@ -48,8 +47,8 @@ impl Registrar for RegistryClient {
         service: &str,
         announcement: &Announcement,
         addr: SocketAddr,
-    ) -> Result<Option<Box<dyn Listed>>, SetupError> {
-        Ok(Some(Box::new(self.publish(service, announcement, addr)?)))
+    ) -> Result<Box<dyn Listed>, SetupError> {
+        Ok(Box::new(self.publish(service, announcement, addr)?))
     }
 }
 
@@ -124,9 +123,7 @@ impl Announcer {
     fn publish(&self, listing: &Listing, published: &mut Published) -> Result<(), SetupError> {
         if let Entry::Vacant(entry) = published.publications.entry(listing.clone()) {
             let (registry, announcement) = &self.registries[listing.1];
-            if let Some(listed) = registry.list(&listing.0, announcement, self.addr)? {
-                entry.insert(listed);
-            }
+            entry.insert(registry.list(&listing.0, announcement, self.addr)?);
         }
         Ok(())
     }
@@ -168,11 +165,8 @@ impl Announcer {
             let _ = timeout(WITHDRAW_TIMEOUT, left.end()).await;
             return None;
         }
-        let stays = self.while_away(|published| {
-            self.publish(&listing, published).ok()?;
-            Some(published.publications.contains_key(&listing))
-        });
-        stays?.then_some(listing.0)
+        self.while_away(|published| self.publish(&listing, published).ok())?;
+        Some(listing.0)
     }
 
     /// Registers all services again.

@@ -67,6 +67,21 @@ impl ServerBuilder {
         self
     }
 
+    /// Adds a service of the framework, unless it has been added. It is not registered or listed.
+    pub(crate) fn publish_internal(mut self, service: Published) -> Self {
+        if !self
+            .services
+            .iter()
+            .any(|other| other.is_internal && other.unique_id == service.unique_id)
+        {
+            self.services.push(Published {
+                is_internal: true,
+                ..service
+            });
+        }
+        self
+    }
+
     /// Also serves the services over `bindings`, on the same port. Bolt is always served. The first
     /// bytes of a connection determine its binding.
     pub fn bindings(mut self, bindings: &[Binding]) -> Self {
@@ -145,6 +160,7 @@ impl ServerBuilder {
         }
         let gates: Vec<Gate> = published
             .iter()
+            .filter(|(.., service)| !service.is_internal)
             .map(|(name, ready, service)| Gate {
                 name: name.clone(),
                 ready: ready.clone(),

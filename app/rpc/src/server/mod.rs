@@ -15,6 +15,8 @@ mod method;
 mod reply;
 mod service;
 
+#[cfg(feature = "dubbo")]
+pub(crate) use announcer::Listed;
 pub(crate) use announcer::Registrar;
 pub(crate) use builder::resolve;
 pub use builder::{Server, ServerBuilder};

@@ -39,6 +39,8 @@ pub struct Published {
     pub(crate) version: Option<String>,
     pub(crate) unique_id: String,
     pub(crate) health: Vec<Arc<dyn HealthCheck>>,
+    /// Whether the framework has added the service for its own use.
+    pub(crate) is_internal: bool,
 }
 
 impl Published {
@@ -69,6 +71,7 @@ impl<S: Service> From<S> for Published {
             version: None,
             unique_id: String::new(),
             health: Vec::new(),
+            is_internal: false,
         }
     }
 }

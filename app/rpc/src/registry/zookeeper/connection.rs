@@ -11,8 +11,8 @@ const PACKET_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 16 << 10;
 
 /// A ZooKeeper connection with its read and write buffers.
-pub(super) struct Connection {
-    pub(super) addr: SocketAddr,
+pub(crate) struct Connection {
+    pub(crate) addr: SocketAddr,
     stream: TcpStream,
     received: Vec<u8>,
     /// Write buffer. It stays small because the number of requests in flight is limited.
@@ -20,7 +20,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(addr: SocketAddr, stream: TcpStream) -> Self {
+    pub(crate) fn new(addr: SocketAddr, stream: TcpStream) -> Self {
         Self {
             addr,
             stream,
@@ -30,12 +30,12 @@ impl Connection {
     }
 
     /// Returns the write buffer, to which outgoing packets are appended.
-    pub(super) fn unsent(&mut self) -> &mut Vec<u8> {
+    pub(crate) fn unsent(&mut self) -> &mut Vec<u8> {
         &mut self.unsent
     }
 
     /// Writes pending data and waits until some data has been read. Cancel safe.
-    pub(super) async fn moved(&mut self) -> io::Result<()> {
+    pub(crate) async fn moved(&mut self) -> io::Result<()> {
         loop {
             let interest = if self.unsent.is_empty() {
                 Interest::READABLE
@@ -63,7 +63,7 @@ impl Connection {
     }
 
     /// Passes each complete received packet to `take` and removes it from the buffer.
-    pub(super) fn packets(
+    pub(crate) fn packets(
         &mut self,
         mut take: impl FnMut(&[u8]) -> Result<(), String>,
     ) -> Result<(), String> {

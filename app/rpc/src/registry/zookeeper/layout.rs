@@ -91,7 +91,7 @@ pub(super) fn providers(root: &str, service: &str) -> String {
 }
 
 /// Returns the ancestors of a path, starting at the top.
-pub(super) fn above(path: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn above(path: &str) -> impl Iterator<Item = &str> {
     let slashes = path.match_indices('/').skip(1);
     slashes.map(|(at, _)| &path[..at])
 }
@@ -156,7 +156,7 @@ const MEANING: AsciiSet = NON_ALPHANUMERIC
     .remove(b'*');
 
 /// Encodes a provider URL as a node name.
-pub(super) fn node_name(instance: &str) -> String {
+pub(crate) fn node_name(instance: &str) -> String {
     utf8_percent_encode(instance, &MEANING).to_string()
 }
 

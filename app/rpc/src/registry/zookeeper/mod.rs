@@ -11,3 +11,8 @@ mod tests;
 pub(super) use driver::Driver;
 pub use layout::ZooKeeper;
 pub(super) use layout::instance;
+#[cfg(feature = "dubbo")]
+pub(super) use {
+    connection::Connection,
+    layout::{above, node_name},
+};

@@ -24,7 +24,10 @@ import org.apache.dubbo.rpc.RpcException;
 import org.apache.dubbo.rpc.service.EchoService;
 import org.apache.dubbo.rpc.service.GenericService;
 
-/** Dubbo over Dubbo2 and Triple: {@code server DUBBO_PORT TRIPLE_PORT} or {@code client URL CALLS [SKIPPED_CASES]}. */
+/**
+ * Dubbo over Dubbo2 and Triple: {@code server DUBBO_PORT TRIPLE_PORT}, {@code client URL CALLS [SKIPPED_CASES]} or
+ * {@code discovery REGISTRY PROTOCOL PORT local|remote}, where the last argument is the storage of the metadata.
+ */
 public final class DubboPeer {
     /** The default of 8 MiB is too small for the largest cases. */
     private static final int PAYLOAD_BYTES = 64 << 20;
@@ -37,6 +40,7 @@ public final class DubboPeer {
         }
         switch (args[0]) {
             case "server" -> serve(Integer.parseInt(args[1]), Integer.parseInt(args[2]));
+            case "discovery" -> discovery(args[1], args[2], Integer.parseInt(args[3]), args[4]);
             default -> System.exit(call(args[1], Integer.parseInt(args[2])).run(Set.of(), args.length > 3 ? Set.of(args[3].split(",")) : Set.of()) ? 0 : 1);
         }
     }
@@ -75,6 +79,30 @@ public final class DubboPeer {
             .service(service(Belt.class, new BeltImpl(), null, triple))
             .start();
         System.out.println("listening");
+        Thread.currentThread().join();
+    }
+
+    /** Provides a service without a version at both levels, and calls the Rust providers that are registered at one level each. */
+    private static void discovery(String registry, String protocol, int port, String storage) throws InterruptedException {
+        ServiceConfig<Greeter> service = service(Greeter.class, name -> "java " + name, null, protocol(protocol, port));
+        service.setVersion(null);
+        application("java-" + protocol, registry, application -> application.setMetadataType(storage)).service(service).start();
+        System.out.println("listening");
+        for (String level : List.of("interface", "application")) {
+            Greeter greeter = refer(null, Greeter.class, reference -> {
+                reference.setGroup(level);
+                reference.setCheck(false);
+            });
+            while (true) {
+                try {
+                    equal("rust Ann", greeter.greet("Ann"));
+                    break;
+                } catch (RpcException e) {
+                    Thread.sleep(100);
+                }
+            }
+            System.out.println("ok " + level);
+        }
         Thread.currentThread().join();
     }
 

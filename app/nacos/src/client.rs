@@ -1,0 +1,278 @@
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use diwan_nacos::{ConfigPublish, Instance};
+use diwan_net::Workers;
+use tokio::sync::{oneshot, watch};
+use tokio::time::timeout;
+
+use crate::connection::Connection;
+use crate::driver::{Place, Shared, Subscription, Work, query};
+use crate::{NacosError, NacosOptions};
+
+/// The group and name of a configuration or a service. A string converts to a key in
+/// `DEFAULT_GROUP`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Key {
+    /// The group.
+    pub group: String,
+    /// The data ID of a configuration, or the name of a service.
+    pub name: String,
+}
+
+impl Key {
+    /// Creates a key.
+    pub fn new(group: impl Into<String>, name: impl Into<String>) -> Self {
+        Self {
+            group: group.into(),
+            name: name.into(),
+        }
+    }
+}
+
+impl From<&str> for Key {
+    fn from(name: &str) -> Self {
+        Self::new("DEFAULT_GROUP", name)
+    }
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.group, self.name)
+    }
+}
+
+/// The content of a configuration, or `None` if it does not exist.
+pub type ConfigContent = Option<Arc<str>>;
+
+/// A connection to Nacos with its subscriptions and registrations. It is cheap to clone, and stops
+/// when the last clone has been dropped.
+#[derive(Clone)]
+pub struct NacosClient {
+    pub(crate) shared: Arc<Shared>,
+    workers: &'static Workers,
+    /// The driver stops when this sender is dropped.
+    _running: Arc<oneshot::Sender<()>>,
+}
+
+impl NacosClient {
+    /// Starts connecting in the background. Returns without waiting for the connection.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no server is given or the network worker threads cannot be started.
+    pub fn start(options: NacosOptions) -> Result<Self, NacosError> {
+        if options.servers.is_empty() {
+            return Err(NacosError::Setup("no server is given".into()));
+        }
+        let workers = Workers::shared().map_err(|error| NacosError::Setup(error.to_string()))?;
+        let shared = Arc::new(Shared::new(options));
+        let (running, stopped) = oneshot::channel();
+        let driver = shared.clone();
+        workers.spawn(0, move || async move {
+            tokio::select! {
+                _ = stopped => drop(driver.connection.send_replace(None)),
+                () = driver.run() => {}
+            }
+        });
+        Ok(Self {
+            shared,
+            workers,
+            _running: Arc::new(running),
+        })
+    }
+
+    /// Returns the client's options.
+    pub fn options(&self) -> &NacosOptions {
+        &self.shared.options
+    }
+
+    pub(crate) fn spawn<F: Future<Output = ()> + 'static>(
+        &self,
+        make: impl FnOnce() -> F + Send + 'static,
+    ) {
+        self.workers.spawn(0, make);
+    }
+
+    /// Runs `work` on the worker, within the client's timeout.
+    pub(crate) async fn in_time<T: Send + 'static>(
+        &self,
+        work: impl AsyncFnOnce(&Shared) -> Result<T, NacosError> + Send + 'static,
+    ) -> Result<T, NacosError> {
+        let (shared, (sender, outcome)) = (self.shared.clone(), oneshot::channel());
+        self.spawn(move || async move {
+            let outcome = timeout(shared.options.timeout, work(&shared)).await;
+            let _ = sender.send(outcome.unwrap_or_else(|_| Err(shared.lock().last_error.clone())));
+        });
+        outcome
+            .await
+            .unwrap_or_else(|_| Err(NacosError::Unavailable("the client has stopped".into())))
+    }
+
+    /// Reads a configuration from the server.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server is unavailable or rejects the request.
+    pub async fn get(&self, key: impl Into<Key>) -> Result<ConfigContent, NacosError> {
+        let key = key.into();
+        self.in_time(async move |shared| {
+            query(&connected(shared).await, &shared.options, &key).await
+        })
+        .await
+    }
+
+    /// Creates or replaces a configuration.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server is unavailable or rejects the request.
+    pub async fn publish(&self, key: impl Into<Key>, content: &str) -> Result<(), NacosError> {
+        self.write(key.into(), content, None).await
+    }
+
+    /// Like [`publish`](Self::publish), but fails unless the current content is `expected`.
+    ///
+    /// # Errors
+    ///
+    /// Also fails with [`NacosError::Rejected`] if the configuration has changed.
+    pub async fn replace(
+        &self,
+        key: impl Into<Key>,
+        expected: Option<&str>,
+        content: &str,
+    ) -> Result<(), NacosError> {
+        // No content has this checksum, and a server ignores it for a new configuration.
+        let md5 = expected.map_or_else(
+            || "0".to_owned(),
+            |content| format!("{:x}", md5::compute(content)),
+        );
+        self.write(key.into(), content, Some(md5)).await
+    }
+
+    async fn write(
+        &self,
+        key: Key,
+        content: &str,
+        cas_md5: Option<String>,
+    ) -> Result<(), NacosError> {
+        let request = ConfigPublish {
+            data_id: key.name,
+            group: key.group,
+            tenant: self.options().namespace.clone(),
+            content: content.to_owned(),
+            cas_md5,
+            addition_map: BTreeMap::new(),
+        };
+        self.in_time(async move |shared| {
+            connected(shared)
+                .await
+                .request("ConfigPublishRequest", &request)
+                .await
+                .map(drop)
+        })
+        .await
+    }
+
+    /// Follows a configuration for as long as the client runs. The value is `None` until the server
+    /// has responded.
+    pub fn subscribe_config(&self, key: impl Into<Key>) -> watch::Receiver<Option<ConfigContent>> {
+        let (key, mut state) = (key.into(), self.shared.lock());
+        if !state.configs.contains_key(&key) {
+            self.shared.schedule(&mut state, Work::Config(key.clone()));
+        }
+        state.configs.entry(key).or_default().subscribe()
+    }
+
+    /// Follows the instances of a service for as long as the client runs. The value is `None` until
+    /// the server has responded. It includes unhealthy and disabled instances.
+    pub fn subscribe_service(
+        &self,
+        key: impl Into<Key>,
+    ) -> watch::Receiver<Option<Arc<[Instance]>>> {
+        let (key, mut state) = (key.into(), self.shared.lock());
+        if !state.services.contains_key(&key) {
+            self.shared
+                .schedule(&mut state, Work::Subscribe(key.clone()));
+        }
+        state
+            .services
+            .entry(key)
+            .or_insert_with(Subscription::default)
+            .instances
+            .subscribe()
+    }
+
+    /// Registers an instance until the returned value is dropped. It replaces an earlier
+    /// registration of the same service and address.
+    pub fn register(&self, key: impl Into<Key>, instance: Instance) -> Registration {
+        let (key, id, mut state) = (key.into(), diwan_random::random(), self.shared.lock());
+        let place = (instance.ip.clone(), instance.port);
+        state
+            .instances
+            .entry(key.clone())
+            .or_default()
+            .insert(place.clone(), (id, instance));
+        self.shared
+            .schedule(&mut state, Work::Register(key.clone()));
+        Registration {
+            client: self.clone(),
+            key,
+            place,
+            id,
+        }
+    }
+
+    /// Waits until the server has confirmed all registrations and deregistrations so far.
+    ///
+    /// # Errors
+    ///
+    /// Fails if that takes longer than the client's timeout.
+    pub async fn flush(&self) -> Result<(), NacosError> {
+        self.in_time(async |shared| {
+            let _ = shared
+                .unconfirmed
+                .subscribe()
+                .wait_for(|keys| keys.is_empty())
+                .await;
+            Ok(())
+        })
+        .await
+    }
+}
+
+async fn connected(shared: &Shared) -> Connection {
+    let mut connections = shared.connection.subscribe();
+    loop {
+        if let Some(connection) = connections.borrow_and_update().clone() {
+            return connection;
+        }
+        // `shared` owns the sender, so this cannot fail.
+        let _ = connections.changed().await;
+    }
+}
+
+/// A registered instance. Dropping this value deregisters it.
+pub struct Registration {
+    client: NacosClient,
+    key: Key,
+    place: Place,
+    id: u64,
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let mut state = self.client.shared.lock();
+        if let Some(instances) = state.instances.get_mut(&self.key)
+            && instances
+                .get(&self.place)
+                .is_some_and(|(id, _)| *id == self.id)
+        {
+            instances.remove(&self.place);
+            self.client
+                .shared
+                .schedule(&mut state, Work::Register(self.key.clone()));
+        }
+    }
+}

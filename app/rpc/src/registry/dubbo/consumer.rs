@@ -1,0 +1,292 @@
+//! The tasks that turn a registry's entries into provider lists.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::{Arc, PoisonError};
+use std::task::Poll;
+use std::time::Duration;
+
+use serde_json::Value as Json;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::metadata::{self, ENDPOINTS, MetadataInfo, REVISION, ServiceInfo};
+use super::store::{Feed, Record, Task, applications};
+use super::{Levels, Shared, Subject, is_of_dubbo};
+use crate::Binding;
+use crate::binding::ServiceKey;
+use crate::client::Provider;
+
+/// Delay before metadata that could not be read is requested again.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// Maximum number of instances that are asked for one revision in one round.
+const FETCHES_MAX: usize = 2;
+
+/// Keeps a provider list up to date until it has no consumer.
+pub(super) async fn follow(
+    shared: Arc<Shared>,
+    subject: Subject,
+    list: watch::Sender<Arc<[Provider]>>,
+) {
+    let lists = || shared.lists.lock().unwrap_or_else(PoisonError::into_inner);
+    let publish = async |records: Vec<Record>| {
+        // A provider that has registered at both levels appears once.
+        let mut providers = BTreeMap::new();
+        for record in records {
+            if let Some(provider) = provider(record).await {
+                providers
+                    .entry((provider.addr, provider.binding()))
+                    .or_insert(provider);
+            }
+        }
+        let providers: Arc<[Provider]> = providers.into_values().collect();
+        if let Some(list) = lists().get_mut(&subject)
+            && (!std::mem::replace(&mut list.is_known, true) || *list.sender.borrow() != providers)
+        {
+            list.sender.send_replace(providers);
+        }
+    };
+    let update = async {
+        match &subject {
+            Subject::Service(name) => {
+                follow_service(&shared, ServiceKey::parse(name), publish).await
+            }
+            #[cfg(feature = "rest")]
+            Subject::Application(name) => {
+                let mut instances = shared.store.instances(name);
+                loop {
+                    if let Some(mut records) = instances.current() {
+                        for record in &mut records {
+                            record
+                                .parameters
+                                .insert("protocol".to_owned(), Binding::Rest.scheme().to_owned());
+                        }
+                        publish(records).await;
+                    }
+                    instances.changed().await;
+                }
+            }
+        }
+    };
+    let unused = async {
+        loop {
+            list.closed().await;
+            // A new consumer subscribes while it holds this lock.
+            let mut lists = lists();
+            if list.receiver_count() == 0 {
+                return lists.remove(&subject);
+            }
+        }
+    };
+    tokio::select! {
+        _ = unused => {}
+        () = update => {}
+    }
+}
+
+/// Converts an entry to a provider. Returns `None` if it cannot be called.
+pub(super) async fn provider(record: Record) -> Option<Provider> {
+    Binding::from_scheme(record.get("protocol"))?;
+    let addr = tokio::net::lookup_host((&*record.host, record.port))
+        .await
+        .ok()?
+        .next()?;
+    let default = Provider::new(addr);
+    Some(Provider {
+        weight: record.get("weight").parse().unwrap_or(default.weight),
+        host: record.host,
+        attributes: record.parameters,
+        ..default
+    })
+}
+
+fn offers(record: &Record, service: ServiceKey<'_>) -> bool {
+    ServiceKey::new(
+        service.interface,
+        record.get("version"),
+        record.get("group"),
+    ) == service
+        && Binding::from_scheme(record.get("protocol")).is_some_and(is_of_dubbo)
+        && record.get("enabled") != "false"
+        && record.get("disabled") != "true"
+}
+
+async fn follow_service(
+    shared: &Shared,
+    service: ServiceKey<'_>,
+    publish: impl AsyncFn(Vec<Record>),
+) {
+    let levels = shared.options.levels;
+    let mut providers = (levels != Levels::Application).then(|| shared.store.providers(service));
+    let mut mapping =
+        (levels != Levels::Interface).then(|| shared.store.mapping(service.interface));
+    let mut instances: BTreeMap<String, Box<dyn Feed<Vec<Record>>>> = BTreeMap::new();
+    // These references keep the metadata in the cache.
+    let mut in_use = Vec::new();
+    let mut has_published = false;
+    loop {
+        let listed = providers
+            .as_mut()
+            .map_or(Some(Vec::new()), |providers| providers.current());
+        let names = mapping
+            .as_mut()
+            .map_or(Some(String::new()), |mapping| mapping.current());
+        let mut round = Round {
+            is_complete: listed.is_some() && names.is_some(),
+            records: listed.unwrap_or_default(),
+            ..Round::default()
+        };
+        let names = names.unwrap_or_default();
+        instances.retain(|known, _| applications(&names).any(|name| name == known));
+        for name in applications(&names) {
+            let feed = instances
+                .entry(name.to_owned())
+                .or_insert_with(|| shared.store.instances(name));
+            match feed.current() {
+                Some(instances) => round.add(shared, service.interface, name, &instances).await,
+                None => round.is_complete = false,
+            }
+        }
+        round.records.retain(|record| offers(record, service));
+        // The first list must not be empty only because a part of the registry has not responded.
+        has_published |= !round.records.is_empty() || round.is_complete && !round.has_failed;
+        if has_published {
+            publish(round.records).await;
+        }
+        in_use.splice(.., round.metadata);
+
+        let feeds = providers
+            .iter_mut()
+            .chain(instances.values_mut())
+            .map(|feed| feed.changed());
+        let mut changes: Vec<Task<'_, ()>> = feeds
+            .chain(mapping.as_mut().map(|feed| feed.changed()))
+            .collect();
+        let any = poll_fn(|cx| {
+            let has_changed = changes
+                .iter_mut()
+                .any(|change| change.as_mut().poll(cx).is_ready());
+            if has_changed {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        });
+        let _ = timeout(
+            if round.has_failed {
+                RETRY_AFTER
+            } else {
+                Duration::MAX
+            },
+            any,
+        )
+        .await;
+    }
+}
+
+/// One pass over the entries of a service.
+#[derive(Default)]
+struct Round {
+    records: Vec<Record>,
+    metadata: Vec<Arc<MetadataInfo>>,
+    /// Whether the registry has sent every list.
+    is_complete: bool,
+    /// Whether some metadata could not be read.
+    has_failed: bool,
+}
+
+impl Round {
+    /// Adds the providers of an interface among the instances of an application.
+    async fn add(
+        &mut self,
+        shared: &Shared,
+        interface: &str,
+        application: &str,
+        instances: &[Record],
+    ) {
+        let mut revisions: BTreeMap<&str, Vec<&Record>> = BTreeMap::new();
+        // The revision of an instance without services is 0.
+        for instance in instances
+            .iter()
+            .filter(|instance| !["", "0"].contains(&instance.get(REVISION)))
+        {
+            revisions
+                .entry(instance.get(REVISION))
+                .or_default()
+                .push(instance);
+        }
+        for (revision, instances) in revisions {
+            let Some(metadata) = metadata_of(shared, application, revision, &instances).await
+            else {
+                self.has_failed = true;
+                continue;
+            };
+            for service in metadata
+                .services
+                .values()
+                .filter(|service| service.name == interface)
+            {
+                self.records
+                    .extend(instances.iter().map(|instance| record(instance, service)));
+            }
+            self.metadata.push(metadata);
+        }
+    }
+}
+
+async fn metadata_of(
+    shared: &Shared,
+    application: &str,
+    revision: &str,
+    instances: &[&Record],
+) -> Option<Arc<MetadataInfo>> {
+    if let Some(known) = shared.metadata.get(application, revision) {
+        return Some(known);
+    }
+    let first = diwan_random::random() as usize % instances.len();
+    for instance in instances
+        .iter()
+        .cycle()
+        .skip(first)
+        .take(FETCHES_MAX.min(instances.len()))
+    {
+        match metadata::fetch(&*shared.store, application, instance).await {
+            Ok(metadata) => return Some(shared.metadata.insert(application, revision, metadata)),
+            Err(error) => tracing::warn!(
+                application,
+                host = instance.host,
+                error,
+                "failed to read the metadata of an instance"
+            ),
+        }
+    }
+    None
+}
+
+/// Returns the entry that a service of an instance would have at the interface level.
+fn record(instance: &Record, service: &ServiceInfo) -> Record {
+    let endpoint = || {
+        let endpoints: Vec<Json> = serde_json::from_str(instance.get(ENDPOINTS)).ok()?;
+        let endpoint = endpoints
+            .iter()
+            .find(|endpoint| endpoint["protocol"] == *service.protocol)?;
+        endpoint["port"].as_u64()?.try_into().ok()
+    };
+    let own = [
+        ("protocol", Some(&service.protocol)),
+        ("version", service.version.as_ref()),
+        ("group", service.group.as_ref()),
+    ];
+    let own = own
+        .into_iter()
+        .filter_map(|(key, value)| Some((key.to_owned(), value?.clone())));
+    Record {
+        host: instance.host.clone(),
+        port: u16::try_from(service.port)
+            .ok()
+            .filter(|port| *port > 0)
+            .or_else(endpoint)
+            .unwrap_or(instance.port),
+        parameters: service.params.clone().into_iter().chain(own).collect(),
+    }
+}

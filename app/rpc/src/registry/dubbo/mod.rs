@@ -1,0 +1,240 @@
+//! Dubbo's service discovery.
+//!
+//! At the interface level, each provider of a service has its own entry. At the application level,
+//! each process has one entry. A mapping then lists the applications that provide an interface, and
+//! a process describes its services through its metadata service.
+//!
+//! Source: `apache/dubbo:dubbo-registry` and `dubbo-metadata`.
+
+mod consumer;
+mod metadata;
+#[cfg(feature = "nacos")]
+mod nacos;
+mod provider;
+mod session;
+mod store;
+mod zookeeper;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use diwan_net::Workers;
+use tokio::sync::watch;
+
+use super::{Announcement, ZooKeeper};
+use crate::client::{Discovery, Provider};
+use crate::server::Published;
+use crate::{Binding, ServerBuilder, SetupError};
+use metadata::MetadataService;
+use store::Store;
+
+/// The levels of discovery in which a [`DubboRegistry`] takes part.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Levels {
+    /// One entry for each service and provider, as in Dubbo 2.
+    Interface,
+    /// One entry for each process, as in Dubbo 3.
+    Application,
+    /// Providers register at both levels, and consumers use the providers of both.
+    #[default]
+    Both,
+}
+
+/// Options of a [`DubboRegistry`].
+#[derive(Clone, Debug)]
+pub struct DubboOptions {
+    /// Name of this application. It must differ from the names of applications with other services.
+    pub application: String,
+    /// The levels of discovery.
+    pub levels: Levels,
+    /// The binding that this process's services are registered with: Dubbo2 or Triple. A consumer
+    /// uses the providers of every binding that it supports.
+    pub binding: Binding,
+    /// The Nacos group of the entries. Ignored with ZooKeeper.
+    pub group: String,
+    /// Maximum time for which calls wait for the first provider list.
+    pub first_list_timeout: Duration,
+}
+
+impl DubboOptions {
+    /// Returns the default options for an application: both levels, and Dubbo2.
+    pub fn new(application: impl Into<String>) -> Self {
+        Self {
+            application: application.into(),
+            levels: Levels::default(),
+            binding: Binding::Dubbo,
+            group: "DEFAULT_GROUP".to_owned(),
+            first_list_timeout: Duration::from_secs(5),
+        }
+    }
+}
+
+/// A registry in Dubbo's layout. Consumers use it as a [`Discovery`], and a server registers in it
+/// with [`ServerBuilder::register_dubbo`].
+///
+/// It is cheap to clone, and keeps running as long as a consumer or a server needs it.
+#[derive(Clone)]
+pub struct DubboRegistry(Arc<Shared>);
+
+struct Shared {
+    store: Box<dyn Store>,
+    options: DubboOptions,
+    workers: &'static Workers,
+    /// The provider lists that have consumers, by what they list.
+    lists: Mutex<HashMap<Subject, List>>,
+    exported: provider::Exports,
+    metadata: metadata::Cache,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Subject {
+    /// The providers of a service, by its unique name.
+    Service(String),
+    /// The instances of an application, as HTTP servers.
+    #[cfg(feature = "rest")]
+    Application(String),
+}
+
+struct List {
+    sender: watch::Sender<Arc<[Provider]>>,
+    is_known: bool,
+}
+
+impl DubboRegistry {
+    /// Uses Diwan or Nacos, through a client that may also serve other purposes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the options are invalid or the network worker threads cannot be started.
+    #[cfg(feature = "nacos")]
+    pub fn nacos(
+        client: &diwan_nacos_client::NacosClient,
+        options: DubboOptions,
+    ) -> Result<Self, SetupError> {
+        let (client, group) = (client.clone(), options.group.clone());
+        Self::new(|_| Box::new(nacos::NacosStore { client, group }), options)
+    }
+
+    /// Uses a ZooKeeper ensemble. Returns without waiting for the connection.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the options are invalid or the network worker threads cannot be started.
+    pub fn zookeeper(ensemble: ZooKeeper, options: DubboOptions) -> Result<Self, SetupError> {
+        Self::new(
+            |workers| Box::new(zookeeper::ZooKeeperStore::start(ensemble, workers)),
+            options,
+        )
+    }
+
+    fn new(
+        store: impl FnOnce(&Workers) -> Box<dyn Store>,
+        options: DubboOptions,
+    ) -> Result<Self, SetupError> {
+        let url = options.application.clone();
+        let invalid = |problem: &str| {
+            Err(SetupError::Address {
+                url: url.clone(),
+                problem: problem.to_owned(),
+            })
+        };
+        if url.is_empty()
+            || !url
+                .chars()
+                .all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter))
+        {
+            return invalid(
+                "the name of an application consists of letters, digits, `-`, `_` and `.`",
+            );
+        }
+        if !is_of_dubbo(options.binding) {
+            return invalid("Dubbo's discovery needs the binding Dubbo2 or Triple");
+        }
+        let workers = Workers::shared().map_err(|error| SetupError::Io {
+            addr: url.clone(),
+            error,
+        })?;
+        Ok(Self(Arc::new(Shared {
+            store: store(workers),
+            options,
+            workers,
+            lists: Mutex::default(),
+            exported: provider::Exports::default(),
+            metadata: metadata::Cache::default(),
+        })))
+    }
+
+    /// Returns a discovery of HTTP applications, such as those of Spring Cloud. A consumer's
+    /// interface is the name of the application, whose instances become REST providers.
+    #[cfg(feature = "rest")]
+    pub fn http_applications(&self) -> impl Discovery + use<> {
+        HttpApplications(self.clone())
+    }
+
+    fn follow(&self, subject: Subject) -> watch::Receiver<Arc<[Provider]>> {
+        let mut lists = self.0.lists.lock().unwrap_or_else(PoisonError::into_inner);
+        let list = lists.entry(subject.clone()).or_insert_with(|| {
+            let (shared, sender) = (self.0.clone(), watch::Sender::default());
+            let unused = sender.clone();
+            self.0
+                .workers
+                .spawn(0, move || consumer::follow(shared, subject, unused));
+            List {
+                sender,
+                is_known: false,
+            }
+        });
+        let mut receiver = list.sender.subscribe();
+        if list.is_known {
+            receiver.mark_changed();
+        }
+        receiver
+    }
+}
+
+fn is_of_dubbo(binding: Binding) -> bool {
+    matches!(binding.scheme(), "dubbo" | "tri")
+}
+
+impl Discovery for DubboRegistry {
+    fn subscribe(&self, service: &str) -> watch::Receiver<Arc<[Provider]>> {
+        self.follow(Subject::Service(service.to_owned()))
+    }
+
+    fn first_list_timeout(&self) -> Option<Duration> {
+        Some(self.0.options.first_list_timeout)
+    }
+}
+
+#[cfg(feature = "rest")]
+struct HttpApplications(DubboRegistry);
+
+#[cfg(feature = "rest")]
+impl Discovery for HttpApplications {
+    fn subscribe(&self, service: &str) -> watch::Receiver<Arc<[Provider]>> {
+        let application = crate::binding::ServiceKey::parse(service).interface;
+        self.0.follow(Subject::Application(application.to_owned()))
+    }
+
+    fn first_list_timeout(&self) -> Option<Duration> {
+        self.0.first_list_timeout()
+    }
+}
+
+impl ServerBuilder {
+    /// Also registers the services in a Dubbo registry, and serves them over its binding. Each
+    /// service is registered once its health checks pass, and deregistered when
+    /// [`Server::stop`](crate::Server::stop) begins.
+    pub fn register_dubbo(mut self, registry: &DubboRegistry, announcement: Announcement) -> Self {
+        let options = &registry.0.options;
+        if options.levels != Levels::Interface {
+            self = self.publish_internal(
+                Published::from(MetadataService(options.application.clone()))
+                    .unique_id(&options.application),
+            );
+        }
+        self.bindings(&[options.binding])
+            .register_in(Arc::new(registry.clone()), announcement)
+    }
+}

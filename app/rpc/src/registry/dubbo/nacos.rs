@@ -1,0 +1,150 @@
+//! Dubbo's layout in Nacos (`apache/dubbo:dubbo-registry/dubbo-registry-nacos` and
+//! `dubbo-metadata/dubbo-metadata-report-nacos`).
+
+use std::sync::Arc;
+
+use diwan_nacos_client::{Instance, Key, NacosClient};
+
+use super::store::{Feed, Guard, Record, Store, Task, extended, feed};
+use crate::binding::ServiceKey;
+
+const MAPPING_GROUP: &str = "mapping";
+
+pub(super) struct NacosStore {
+    pub(super) client: NacosClient,
+    pub(super) group: String,
+}
+
+impl NacosStore {
+    fn key(&self, service: ServiceKey<'_>) -> Key {
+        let (interface, version, group) = (
+            service.interface,
+            service.version.unwrap_or_default(),
+            service.group,
+        );
+        Key::new(
+            &self.group,
+            format!("providers:{interface}:{version}:{group}"),
+        )
+    }
+
+    fn follow(&self, key: Key) -> Box<dyn Feed<Vec<Record>>> {
+        feed(
+            self.client.subscribe_service(key),
+            |instances: &Arc<[Instance]>| {
+                let usable = instances.iter().filter(|instance| {
+                    instance.healthy && instance.enabled && instance.weight > 0.0
+                });
+                usable.map(record).collect()
+            },
+        )
+    }
+
+    fn register(&self, key: Key, record: Record) -> Guard {
+        let instance = Instance {
+            ip: record.host,
+            port: record.port,
+            cluster_name: "DEFAULT".to_owned(),
+            metadata: record
+                .parameters
+                .into_iter()
+                .map(|(key, value)| (key, Some(value)))
+                .collect(),
+            ..Instance::default()
+        };
+        Box::new(self.client.register(key, instance))
+    }
+}
+
+fn record(instance: &Instance) -> Record {
+    let metadata = instance
+        .metadata
+        .iter()
+        .filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
+    // Nacos' default weight of 1 corresponds to Dubbo's default of 100.
+    let weight = (
+        "weight".to_owned(),
+        format!("{:.0}", (instance.weight * 100.0).ceil()),
+    );
+    Record {
+        host: instance.ip.clone(),
+        port: instance.port,
+        parameters: [weight].into_iter().chain(metadata).collect(),
+    }
+}
+
+impl Store for NacosStore {
+    fn address(&self) -> String {
+        let first = self.client.options().servers.first();
+        first
+            .map(|(host, port)| format!("{host}:{port}"))
+            .unwrap_or_default()
+    }
+
+    fn providers(&self, service: ServiceKey<'_>) -> Box<dyn Feed<Vec<Record>>> {
+        self.follow(self.key(service))
+    }
+
+    fn instances(&self, application: &str) -> Box<dyn Feed<Vec<Record>>> {
+        self.follow(Key::new(&self.group, application))
+    }
+
+    fn mapping(&self, interface: &str) -> Box<dyn Feed<String>> {
+        let content = self
+            .client
+            .subscribe_config(Key::new(MAPPING_GROUP, interface));
+        feed(content, |content| {
+            content.as_deref().unwrap_or_default().to_owned()
+        })
+    }
+
+    fn register_provider(&self, service: ServiceKey<'_>, provider: Record) -> Guard {
+        self.register(self.key(service), provider)
+    }
+
+    fn register_instance(&self, application: &str, instance: Record) -> Guard {
+        self.register(Key::new(&self.group, application), instance)
+    }
+
+    fn add_mapping<'a>(
+        &'a self,
+        interface: &'a str,
+        application: &'a str,
+    ) -> Task<'a, Result<(), String>> {
+        Box::pin(async move {
+            let key = Key::new(MAPPING_GROUP, interface);
+            let current = self
+                .client
+                .get(key.clone())
+                .await
+                .map_err(|error| error.to_string())?;
+            let Some(content) = extended(current.as_deref().unwrap_or_default(), application)
+            else {
+                return Ok(());
+            };
+            self.client
+                .replace(key, current.as_deref(), &content)
+                .await
+                .map_err(|error| error.to_string())
+        })
+    }
+
+    fn metadata<'a>(
+        &'a self,
+        application: &'a str,
+        revision: &'a str,
+    ) -> Task<'a, Result<String, String>> {
+        Box::pin(async move {
+            let content = self.client.get(Key::new(revision, application)).await;
+            Ok(content
+                .map_err(|error| error.to_string())?
+                .as_deref()
+                .unwrap_or_default()
+                .to_owned())
+        })
+    }
+
+    fn flush(&self) -> Task<'_, bool> {
+        Box::pin(async { self.client.flush().await.is_ok() })
+    }
+}

@@ -1,0 +1,466 @@
+//! A ZooKeeper session that keeps ephemeral nodes and watches, across reconnects and expiry.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use diwan_net::Workers;
+use diwan_zookeeper::{
+    Acl, Buffer, ConnectRequest, ConnectResponse, CreateRequest, DeleteRequest, ErrorCode,
+    Incoming, PathRequest, Record as _, Request, Response, SetDataRequest, write_packet,
+};
+use tokio::net::TcpStream;
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::{sleep, timeout};
+
+use crate::registry::ZooKeeper;
+use crate::registry::zookeeper::{Connection, above};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
+
+/// The data of nodes by their names.
+pub(super) type Nodes = BTreeMap<String, Arc<[u8]>>;
+type Outcome = Result<Response, ErrorCode>;
+
+/// The part of a node that is watched.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum View {
+    /// The data of the node itself, under an empty name.
+    Data,
+    /// The names of its children.
+    Names,
+    /// Its children with their data.
+    Children,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Work {
+    /// Creates, updates or deletes an ephemeral node.
+    Write(String),
+    Read(String, View),
+}
+
+#[derive(Default)]
+struct State {
+    /// The ephemeral nodes that should exist, each with the ID of its guard.
+    nodes: BTreeMap<String, (u64, Vec<u8>)>,
+    watches: BTreeMap<(String, View), watch::Sender<Option<Nodes>>>,
+    agenda: BTreeSet<Work>,
+    requests: VecDeque<(Request, oneshot::Sender<Outcome>)>,
+    is_stopping: bool,
+}
+
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    has_work: Notify,
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+        let result = change(&mut self.lock());
+        self.has_work.notify_one();
+        result
+    }
+}
+
+/// The handle of a session. Dropping it closes the session.
+pub(super) struct Session(Arc<Shared>);
+
+/// An ephemeral node, which is deleted when this value is dropped.
+pub(super) struct Kept(Arc<Shared>, String, u64);
+
+impl Session {
+    pub(super) fn start(ensemble: ZooKeeper, workers: &Workers) -> Self {
+        let shared = Arc::new(Shared::default());
+        let driven = shared.clone();
+        workers.spawn(0, move || async move { run(&ensemble, &driven).await });
+        Self(shared)
+    }
+
+    /// Follows a node for as long as the session lasts. A missing node is empty.
+    pub(super) fn watch(&self, path: String, view: View) -> watch::Receiver<Option<Nodes>> {
+        self.0.change(|state| {
+            state.agenda.insert(Work::Read(path.clone(), view));
+            state.watches.entry((path, view)).or_default().subscribe()
+        })
+    }
+
+    /// Keeps an ephemeral node, replacing an earlier one with the same path.
+    pub(super) fn keep(&self, path: String, data: Vec<u8>) -> Kept {
+        let id = diwan_random::random();
+        self.0.change(|state| {
+            state.agenda.insert(Work::Write(path.clone()));
+            state.nodes.insert(path.clone(), (id, data));
+        });
+        Kept(self.0.clone(), path, id)
+    }
+
+    /// Sends a request, after all pending changes of ephemeral nodes. It needs a runtime.
+    pub(super) async fn request(&self, request: Request) -> Result<Outcome, String> {
+        let (sender, outcome) = oneshot::channel();
+        self.0.change(|state| {
+            state.requests.retain(|(_, sender)| !sender.is_closed());
+            state.requests.push_back((request, sender));
+        });
+        let outcome = timeout(REQUEST_TIMEOUT, outcome)
+            .await
+            .ok()
+            .and_then(Result::ok);
+        outcome.ok_or_else(|| "ZooKeeper is unavailable".to_owned())
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.0.change(|state| state.is_stopping = true);
+    }
+}
+
+impl Drop for Kept {
+    fn drop(&mut self) {
+        self.0.change(|state| {
+            if state
+                .nodes
+                .get(&self.1)
+                .is_some_and(|(id, _)| *id == self.2)
+            {
+                state.nodes.remove(&self.1);
+                state.agenda.insert(Work::Write(self.1.clone()));
+            }
+        });
+    }
+}
+
+pub(super) fn create(path: &str, data: Vec<u8>, flags: i32) -> Request {
+    Request::Create(CreateRequest {
+        path: path.to_owned(),
+        data: Buffer(data),
+        acl: vec![Acl::open()],
+        flags,
+    })
+}
+
+async fn run(ensemble: &ZooKeeper, shared: &Shared) {
+    let fresh = ConnectRequest {
+        timeout_ms: ensemble
+            .session_timeout
+            .as_millis()
+            .try_into()
+            .unwrap_or(i32::MAX),
+        password: Buffer(vec![0; 16]),
+        ..ConnectRequest::default()
+    };
+    let (mut session, mut last_error) = (fresh.clone(), String::new());
+    let first = diwan_random::random() as usize % ensemble.servers.len().max(1);
+    for server in ensemble.servers.iter().cycle().skip(first) {
+        let connected = timeout(REQUEST_TIMEOUT, Link::open(server, &session, shared)).await;
+        let error = match connected.unwrap_or_else(|_| Err("no connection in time".to_owned())) {
+            Ok((_, granted)) if granted.timeout_ms <= 0 => {
+                session = fresh.clone();
+                "the session has expired".to_owned()
+            }
+            Ok((mut link, granted)) => {
+                (session.session_id, session.password) = (granted.session_id, granted.password);
+                last_error.clear();
+                link.serve().await.err().unwrap_or_default()
+            }
+            Err(error) => error,
+        };
+        if shared.lock().is_stopping {
+            return;
+        }
+        if std::mem::replace(&mut last_error, error) != last_error {
+            tracing::warn!(
+                server,
+                error = last_error,
+                "no connection to ZooKeeper; reconnecting"
+            );
+        }
+        sleep(RECONNECT_DELAY).await;
+    }
+}
+
+/// One connection of the session. It has one request in flight at a time.
+struct Link<'s> {
+    shared: &'s Shared,
+    connection: Connection,
+    session_id: i64,
+    /// A third of the session timeout.
+    ping_interval: Duration,
+    last_xid: i32,
+    /// The data of the children that have a watch on this connection, by their paths.
+    cached: BTreeMap<String, Arc<[u8]>>,
+}
+
+impl<'s> Link<'s> {
+    async fn open(
+        server: &str,
+        session: &ConnectRequest,
+        shared: &'s Shared,
+    ) -> Result<(Self, ConnectResponse), String> {
+        let stream = TcpStream::connect(server).await.and_then(|stream| {
+            stream.set_nodelay(true)?;
+            Ok(Connection::new(stream.peer_addr()?, stream))
+        });
+        let mut connection = stream.map_err(|error| error.to_string())?;
+        write_packet(connection.unsent(), |out| session.write(out));
+        let mut granted = None;
+        let granted = loop {
+            connection
+                .moved()
+                .await
+                .map_err(|error| error.to_string())?;
+            connection.packets(|packet| {
+                granted = Some(ConnectResponse::decode(packet).map_err(|error| error.to_string())?);
+                Ok(())
+            })?;
+            if let Some(granted) = granted.take() {
+                break granted;
+            }
+        };
+        let link = Self {
+            shared,
+            connection,
+            session_id: granted.session_id,
+            ping_interval: Duration::from_millis(granted.timeout_ms.max(300) as u64 / 3),
+            last_xid: 0,
+            cached: BTreeMap::new(),
+        };
+        Ok((link, granted))
+    }
+
+    /// Works until the connection fails or the session is closed.
+    async fn serve(&mut self) -> Result<(), String> {
+        // Watches belong to a connection, and the nodes may belong to an expired session.
+        self.shared.change(|state| {
+            state
+                .agenda
+                .extend(state.nodes.keys().cloned().map(Work::Write));
+            state.agenda.extend(
+                state
+                    .watches
+                    .keys()
+                    .map(|(path, view)| Work::Read(path.clone(), *view)),
+            );
+        });
+        // Work that the server has rejected. It is retried after the next ping.
+        let mut rejected = Vec::new();
+        loop {
+            let (work, is_stopping) = {
+                let mut state = self.shared.lock();
+                (state.agenda.pop_first(), state.is_stopping)
+            };
+            if is_stopping {
+                return self.call(&Request::Close).await.map(drop);
+            }
+            if let Some(work) = work {
+                let done = match &work {
+                    Work::Write(path) => self.write(path).await,
+                    Work::Read(path, view) => self.read(path, *view).await,
+                };
+                // A deletion must not be lost with the connection.
+                let done = done.inspect_err(|_| {
+                    self.shared
+                        .lock()
+                        .agenda
+                        .extend(rejected.drain(..).chain([work.clone()]))
+                })?;
+                if let Err(code) = done {
+                    let (Work::Write(path) | Work::Read(path, _)) = &work;
+                    tracing::warn!(path, %code, "ZooKeeper has rejected a request, which will be retried");
+                    rejected.push(work);
+                }
+                continue;
+            }
+            let request = self.shared.lock().requests.pop_front();
+            if let Some((request, sender)) = request {
+                let _ = sender.send(self.call(&request).await?);
+                continue;
+            }
+            let (shared, ping_interval) = (self.shared, self.ping_interval);
+            let woken = tokio::select! {
+                () = shared.has_work.notified() => Ok(None),
+                received = self.receive(None) => received,
+                () = sleep(ping_interval) => Ok(None),
+            };
+            woken?;
+            if shared.lock().agenda.is_empty() {
+                let _ = self.call(&Request::Ping).await?;
+                shared.lock().agenda.extend(rejected.drain(..));
+            }
+        }
+    }
+
+    /// Waits for data, handles its events, and returns the response to `request` if it has arrived.
+    async fn receive(&mut self, request: Option<&Request>) -> Result<Option<Outcome>, String> {
+        self.connection
+            .moved()
+            .await
+            .map_err(|error| error.to_string())?;
+        let mut outcome = None;
+        self.connection.packets(|packet| {
+            match (
+                Incoming::decode(packet).map_err(|error| error.to_string())?,
+                request,
+            ) {
+                (Incoming::Event(event), _) => {
+                    self.cached.remove(&event.path);
+                    let parent = event.path.rsplit_once('/').map_or("", |(parent, _)| parent);
+                    let views = [View::Data, View::Names, View::Children]
+                        .map(|view| (event.path.clone(), view));
+                    let state = &mut *self.shared.lock();
+                    let watched = views
+                        .into_iter()
+                        .chain([(parent.to_owned(), View::Children)]);
+                    let watched = watched.filter(|key| state.watches.contains_key(key));
+                    state
+                        .agenda
+                        .extend(watched.map(|(path, view)| Work::Read(path, view)));
+                }
+                (Incoming::Reply(header), Some(request)) => {
+                    outcome = Some(match header.code() {
+                        ErrorCode::OK => Ok(Response::decode(request.op(), packet)
+                            .map_err(|error| error.to_string())?),
+                        code => Err(code),
+                    });
+                }
+                (Incoming::Reply(_), None) => return Err("a response without a request".to_owned()),
+            }
+            Ok(())
+        })?;
+        Ok(outcome)
+    }
+
+    async fn call(&mut self, request: &Request) -> Result<Outcome, String> {
+        self.last_xid = self.last_xid % i32::MAX + 1;
+        let xid = if *request == Request::Ping {
+            Request::PING_XID
+        } else {
+            self.last_xid
+        };
+        write_packet(self.connection.unsent(), |out| request.write(xid, out));
+        let limit = self.ping_interval * 2;
+        let response = async {
+            loop {
+                if let Some(outcome) = self.receive(Some(request)).await? {
+                    return Ok(outcome);
+                }
+            }
+        };
+        timeout(limit, response)
+            .await
+            .unwrap_or_else(|_| Err(format!("no response within {limit:?}")))
+    }
+
+    /// Makes an ephemeral node agree with the state. The outer error is that of the connection.
+    async fn write(&mut self, path: &str) -> Result<Result<(), ErrorCode>, String> {
+        let wanted = self
+            .shared
+            .lock()
+            .nodes
+            .get(path)
+            .map(|(_, data)| data.clone());
+        let (owned, version) = (path.to_owned(), -1);
+        let is_own = match self
+            .call(&Request::Exists(PathRequest {
+                path: owned.clone(),
+                watch: false,
+            }))
+            .await?
+        {
+            Ok(Response::Stat(stat)) => Some(stat.ephemeral_owner == self.session_id),
+            _ => None,
+        };
+        let delete = Request::Delete(DeleteRequest {
+            path: owned.clone(),
+            version,
+        });
+        let last = match (wanted, is_own) {
+            (None, Some(true)) => delete,
+            (None, _) => return Ok(Ok(())),
+            (Some(data), Some(true)) => Request::SetData(SetDataRequest {
+                path: owned,
+                data: Buffer(data),
+                version,
+            }),
+            (Some(data), _) => {
+                // The node of an earlier session would disappear when that session expires.
+                let stale = is_own.map(|_| delete);
+                for request in above(path)
+                    .map(|parent| create(parent, Vec::new(), 0))
+                    .chain(stale)
+                {
+                    // If this has failed for a reason that matters, so does the last step.
+                    let _ = self.call(&request).await?;
+                }
+                create(path, data, CreateRequest::EPHEMERAL)
+            }
+        };
+        Ok(self.call(&last).await?.map(drop))
+    }
+
+    /// Reads a node and renews its watches. The outer error is that of the connection.
+    async fn read(&mut self, path: &str, view: View) -> Result<Result<(), ErrorCode>, String> {
+        let watching = |path: &str| PathRequest {
+            path: path.to_owned(),
+            watch: true,
+        };
+        let request = if view == View::Data {
+            Request::GetData
+        } else {
+            Request::Children
+        };
+        let mut nodes = Nodes::new();
+        match self.call(&request(watching(path))).await? {
+            Ok(Response::Data(data, _)) => drop(nodes.insert(String::new(), data.0.into())),
+            Ok(Response::Children(names, _)) if view == View::Names => {
+                nodes.extend(names.into_iter().map(|name| (name, Arc::default())))
+            }
+            Ok(Response::Children(names, _)) => {
+                for name in names {
+                    let child = format!("{path}/{name}");
+                    if !self.cached.contains_key(&child) {
+                        let Ok(Response::Data(data, _)) =
+                            self.call(&Request::GetData(watching(&child))).await?
+                        else {
+                            continue;
+                        };
+                        // An event that has arrived with the response may have outdated it.
+                        if self
+                            .shared
+                            .lock()
+                            .agenda
+                            .contains(&Work::Read(path.to_owned(), view))
+                        {
+                            nodes.insert(name, data.0.into());
+                            continue;
+                        }
+                        self.cached.insert(child.clone(), data.0.into());
+                    }
+                    nodes.extend(self.cached.get(&child).map(|data| (name, data.clone())));
+                }
+            }
+            // Only `exists` can watch a node that does not exist.
+            Ok(_) | Err(ErrorCode::NO_NODE) => {
+                if self.call(&Request::Exists(watching(path))).await?.is_ok() {
+                    self.shared
+                        .lock()
+                        .agenda
+                        .insert(Work::Read(path.to_owned(), view));
+                    return Ok(Ok(()));
+                }
+            }
+            Err(code) => return Ok(Err(code)),
+        }
+        if let Some(sender) = self.shared.lock().watches.get(&(path.to_owned(), view)) {
+            sender.send_if_modified(|current| current.replace(nodes) != *current);
+        }
+        Ok(Ok(()))
+    }
+}
