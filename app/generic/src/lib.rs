@@ -1,4 +1,4 @@
-//! Generic invocation: calls a SOFARPC method with JSON arguments and without a generated client.
+//! Generic invocation: calls an RPC method with JSON arguments and without a generated client.
 //! `diwan call` and saga participants use it.
 
 mod method;
@@ -6,5 +6,5 @@ mod signature;
 mod types_file;
 
 pub use method::{CallError, MethodCall, SignatureCache};
-pub use signature::parse_method;
+pub use signature::{parse_method, parse_service};
 pub use types_file::{TypesFileError, read_types};

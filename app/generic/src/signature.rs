@@ -1,6 +1,29 @@
-//! Method signatures as users write them.
+//! Service names and method signatures as users write them.
 
 use diwan_hessian::array_of;
+use diwan_rpc::{Binding, ConsumerOptions, NO_VERSION};
+
+/// Parses `interface[:version[:group]]` into the interface and the options that select the service.
+/// Without a version, a Bolt service has SOFARPC's default, and any other service has none.
+pub fn parse_service(name: &str, binding: Binding) -> (&str, ConsumerOptions) {
+    let mut parts = name.splitn(3, ':');
+    let interface = parts.next().unwrap_or_default();
+    let default = if binding == Binding::Bolt {
+        "1.0"
+    } else {
+        NO_VERSION
+    };
+    let options = ConsumerOptions {
+        version: parts
+            .next()
+            .filter(|version| !version.is_empty())
+            .unwrap_or(default)
+            .to_owned(),
+        unique_id: parts.next().unwrap_or_default().to_owned(),
+        ..ConsumerOptions::default()
+    };
+    (interface, options)
+}
 
 /// Parses `say` or `say(java.lang.String,int)` into the name and the parameter types.
 ///

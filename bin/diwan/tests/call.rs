@@ -4,7 +4,8 @@
 use std::process::{Command, Output};
 
 use diwan::Hessian;
-use diwan::rpc::Server;
+use diwan::net::{ClientAuth, ClientTls, Pem, ServerTls};
+use diwan::rpc::{Binding, ConsumerOptions, Server, ServiceClient as _};
 
 #[derive(Clone, Debug, Default, PartialEq, Hessian)]
 #[hessian(class = "com.x.Order")]
@@ -53,7 +54,10 @@ impl Shop for Service {
 }
 
 fn call(server: &Server, arguments: &[&str]) -> (i32, String, String) {
-    let url = format!("bolt://{}", server.local_addr());
+    call_url(&format!("bolt://{}", server.local_addr()), arguments)
+}
+
+fn call_url(url: &str, arguments: &[&str]) -> (i32, String, String) {
     let Output {
         status,
         stdout,
@@ -171,4 +175,63 @@ fn help_version_and_completion_are_there() {
         version.contains(env!("CARGO_PKG_VERSION")) && version.contains('('),
         "{version}"
     );
+}
+
+#[test]
+fn the_scheme_selects_the_binding() {
+    let server = Server::builder("127.0.0.1:0")
+        .workers(1)
+        .bindings(Binding::ALL)
+        .publish(ShopServer::new(Service))
+        .start()
+        .unwrap();
+    for (scheme, query) in [
+        ("dubbo", ""),
+        ("tri", ""),
+        ("tri", "?variant=sofa"),
+        ("rest", ""),
+    ] {
+        let url = format!("{scheme}://{}{query}", server.local_addr());
+        let (code, out, err) = call_url(&url, &["com.x.Shop:1.0", "add", "[1, 2]"]);
+        assert_eq!((code, out.as_str()), (0, "3"), "{url}: {err}");
+        let order = r#"[{"$class": "com.x.Order", "id": {"$long": 9}, "skus": ["a", "b"]}]"#;
+        let (code, out, err) = call_url(&url, &["com.x.Shop:1.0", "order", order]);
+        assert_eq!(code, 0, "{url}: {err}");
+        let answer: serde_json::Value = serde_json::from_str(&out).unwrap();
+        assert_eq!(answer["skus"], serde_json::json!(["b", "a"]), "{url}");
+        let (code, _, err) = call_url(&url, &["com.x.Shop:1.0", "fail"]);
+        assert!(code != 0 && err.contains("sold out"), "{url}: {err}");
+    }
+}
+
+#[tokio::test]
+async fn every_binding_works_over_tls() {
+    let own = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+    let pem = Pem {
+        ca: Some(own.cert.pem().into_bytes()),
+        chain: Some(own.cert.pem().into_bytes()),
+        key: Some(own.signing_key.serialize_pem().into_bytes()),
+        alpn: vec![b"h2".to_vec()],
+    };
+    let mut options = ConsumerOptions::default();
+    let trusted = Pem {
+        ca: pem.ca.clone(),
+        ..Pem::default()
+    };
+    options.connection.tls = Some(ClientTls::from_pem(&trusted, "localhost", true).unwrap());
+    let server = Server::builder("127.0.0.1:0")
+        .workers(1)
+        .bindings(Binding::ALL)
+        .tls(ServerTls::from_pem(vec![(None, pem)], ClientAuth::None).unwrap())
+        .publish(ShopServer::new(Service))
+        .start()
+        .unwrap();
+    for binding in Binding::ALL {
+        let shop = ShopClient::direct(
+            &format!("{binding}://{}", server.local_addr()),
+            options.clone(),
+        )
+        .unwrap();
+        assert_eq!(shop.add(1, 2).await.unwrap(), 3, "{binding}");
+    }
 }

@@ -19,6 +19,7 @@ mod engines;
 #[path = "../../../core/net/tests/support/free_port.rs"]
 mod free_port;
 mod full_disk;
+mod generate;
 mod guard;
 mod guard_rules;
 mod job;
@@ -43,6 +44,7 @@ mod recovery;
 mod reference;
 mod registry;
 mod saga;
+mod saga_bindings;
 mod server;
 mod start;
 mod support;

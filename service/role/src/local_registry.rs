@@ -54,6 +54,8 @@ pub struct RegisteredInstance {
 pub struct LocalRegistry {
     /// Bolt listen address of the registry. It is set before any role starts.
     pub address: OnceLock<SocketAddr>,
+    /// Listen address of the Nacos HTTP API. It is set before any role starts, if the node has one.
+    pub nacos: OnceLock<SocketAddr>,
     /// The running registry. It is set when the registry has started.
     pub service: OnceLock<Arc<dyn RegistryService>>,
 }

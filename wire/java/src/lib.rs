@@ -1,12 +1,15 @@
 //! Converts between JSON and Hessian-encoded Java values.
 //!
 //! JSON does not distinguish an `int` from a `long`. [`Types`] describes an application's classes,
-//! and [`to_value`] uses it to choose the Java types.
+//! and [`to_value`] uses it to choose the Java types. [`Generator`] writes Rust source code for the
+//! classes of a jar.
 
+mod generate;
 mod generic;
 mod json;
 mod types;
 
+pub use generate::{GenerateError, Generator};
 pub use generic::{TooComplex, generalize, realize};
 pub use json::{
     ConversionError, Guess, from_plain_json, from_value, from_value_as_before, guess,

@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use diwan::hessian::{Throwable, Value};
 use diwan::rpc::client::{CallOptions, block_on};
-use diwan::rpc::{Consumer, ConsumerOptions, RpcError};
+use diwan::rpc::{Binding, Consumer, ConsumerOptions, RpcError};
 
-use diwan_generic::{CallError, MethodCall, SignatureCache, parse_method};
+use diwan_generic::{CallError, MethodCall, SignatureCache, parse_method, parse_service};
 use diwan_java::{from_value, guess, to_value};
 
 #[derive(Args)]
 pub(super) struct Call {
-    /// Provider as bolt://HOST:PORT, or several separated by commas
+    /// Provider as bolt://, dubbo://, tri:// or rest://HOST:PORT, or several separated by commas
     url: String,
-    /// Unique name of the service: INTERFACE:VERSION or INTERFACE:VERSION:ID
+    /// Unique name of the service: INTERFACE, INTERFACE:VERSION or INTERFACE:VERSION:ID, where ID is Dubbo's group
     service: String,
     /// Method name, or method(type,...) with Java types
     method: String,
@@ -53,7 +53,7 @@ enum CommandError {
 }
 
 impl super::Run for Call {
-    const ABOUT: &'static str = "Call a method of a SOFARPC service, with JSON arguments";
+    const ABOUT: &'static str = "Call a method of a SOFARPC or Dubbo service, with JSON arguments";
 
     fn run(self) -> crate::Result<ExitCode> {
         match call(&self) {
@@ -94,13 +94,14 @@ fn print_exception(thrown: &Throwable) {
 
 fn call(arguments: &Call) -> Result<Value<'static>, CommandError> {
     let usage = |problem: String| CommandError::Usage(problem);
-    let mut name = arguments.service.splitn(3, ':');
-    let interface = name.next().unwrap_or_default();
+    let binding = arguments
+        .url
+        .split_once("://")
+        .and_then(|(scheme, _)| Binding::from_scheme(scheme));
+    let (interface, options) = parse_service(&arguments.service, binding.unwrap_or(Binding::Bolt));
     let options = ConsumerOptions {
-        version: name.next().unwrap_or_default().to_owned(),
-        unique_id: name.next().unwrap_or_default().to_owned(),
         timeout: Duration::from_millis(arguments.timeout),
-        ..ConsumerOptions::default()
+        ..options
     };
     let (method, declared) = parse_method(&arguments.method).map_err(usage)?;
     let json: Vec<serde_json::Value> =

@@ -12,6 +12,7 @@ mod cluster;
 mod config;
 mod db;
 mod demo;
+mod generate;
 mod guard;
 mod job;
 mod log;
@@ -83,7 +84,7 @@ static GROUPS: [(&str, &[Entry]); 12] = [
     ("Distributed transactions (Seata)", entries!["tx" tx::Tx, "saga" saga::Saga]),
     ("Flow control (Sentinel)", entries!["guard" guard::Guard, "quota" quota::Quota]),
     ("Traces and metrics (OTLP, Zipkin, SOFATracer, Prometheus, SOFALookout)", entries!["trace" trace::Trace, "top" top::Top, "observe" observe::Observe, "metrics" metrics::Metrics]),
-    ("RPC and proxies (SOFARPC, MOSN, ShardingSphere)", entries!["new" new::New, "call" call::Call, "mesh" mesh::Mesh, "db" db::Db]),
+    ("RPC and proxies (SOFARPC, Dubbo, MOSN, ShardingSphere)", entries!["new" new::New, "generate" generate::Generate, "call" call::Call, "mesh" mesh::Mesh, "db" db::Db]),
     ("Cluster and storage", entries!["cluster" cluster::Cluster, "backup" backup::Backup, "restore" backup::Restore, "clock" clock::Clock, "raft" raft::Raft, "log" log::Log]),
     ("Security", entries!["user" user::User, "security" security::Security, "audit" audit::Audit, "cert" cert::Cert]),
     ("Testing", entries!["sim" sim::Sim]),

@@ -44,7 +44,12 @@ enum Command {
     /// Waits until the Rust providers are gone.
     Gone { registry: String },
     /// Publishes a configuration and follows its changes.
-    Config { registry: String },
+    Config {
+        registry: String,
+        /// The server reports success for a conditional write that it has skipped.
+        #[arg(long)]
+        silent_conflicts: bool,
+    },
 }
 
 fn connect(url: &str, levels: Levels, binding: Binding) -> Result<DubboRegistry, Box<dyn Error>> {
@@ -130,7 +135,7 @@ async fn gone(url: &str) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn config(url: &str) -> Result<(), Box<dyn Error>> {
+async fn config(url: &str, silent_conflicts: bool) -> Result<(), Box<dyn Error>> {
     #[derive(serde::Deserialize)]
     struct Pool {
         size: u32,
@@ -151,12 +156,8 @@ async fn config(url: &str) -> Result<(), Box<dyn Error>> {
         .replace("pool.yaml", Some("size: 1"), "size: 2")
         .await?;
     assert_eq!(pool.changed().await.size, 2);
-    assert!(
-        writer
-            .replace("pool.yaml", Some("size: 1"), "size: 3")
-            .await
-            .is_err()
-    );
+    let stale = writer.replace("pool.yaml", Some("size: 1"), "size: 3");
+    assert_eq!(stale.await.is_ok(), silent_conflicts);
     println!("ok update");
     writer.publish("pool.yaml", "size: large").await?;
     while pool.rejected_updates() == 0 {
@@ -173,6 +174,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Command::Provide { registry, scheme } => provide(&registry, &scheme).await,
         Command::Call { registry, only } => call(&registry, only.as_deref()).await,
         Command::Gone { registry } => gone(&registry).await,
-        Command::Config { registry } => config(&registry).await,
+        Command::Config {
+            registry,
+            silent_conflicts,
+        } => config(&registry, silent_conflicts).await,
     }
 }

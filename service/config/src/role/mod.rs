@@ -120,6 +120,7 @@ impl Role for Config {
     }
 
     fn prepare(self: Box<Self>, storage: &Storage) -> Result<Prepared, RoleError> {
+        let _ = storage.registry.nacos.set(self.nacos);
         storage.host(GROUP, Configs::default(), |node, options| {
             self.start(node, options)
         })

@@ -1,8 +1,6 @@
-//! Calls to saga participants, which are SOFARPC services found in the registry or at a fixed
-//! address.
+//! Calls to saga participants, which are SOFARPC, Dubbo or HTTP services.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -12,13 +10,13 @@ use diwan_hessian::{Throwable, Value};
 use diwan_java::Types;
 use diwan_java::{from_value, from_value_as_before};
 use diwan_rpc::client::CallOptions;
-use diwan_rpc::registry::{RegistryClient, RegistryOptions, Servers};
-use diwan_rpc::{Consumer, ConsumerOptions, ErrorKind, RpcError};
+use diwan_rpc::{Binding, ErrorKind, RpcError};
 use diwan_trace::{SpanContext, Tracer, in_span, traced_at};
 use tokio::time::Instant;
 
 use super::beans::Beans;
 use super::concurrency::ConcurrencyLimit;
+use super::locate::{Located, Locator, binding_of};
 use crate::engine::{Call, Exception, Kind, Outcome};
 use crate::host::{Invoker, Promise, Shared, TRACE};
 
@@ -33,11 +31,8 @@ const WAITED: &str =
 /// The services that sagas call. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Participants {
-    /// Bolt address of this node's registry, in which participants are looked up.
-    registry: Option<SocketAddr>,
-    /// Registry client. It is created on first use, because the node's registry starts after its
-    /// sagas.
-    client: Arc<Mutex<Option<Arc<RegistryClient>>>>,
+    locator: Arc<Locator>,
+    /// The participants by name. A name has a scheme unless it is that of a Bolt service.
     services: Arc<Mutex<HashMap<String, Arc<Participant>>>>,
     beans: Beans,
     /// Cache of resolved bean names.
@@ -51,22 +46,15 @@ pub(crate) struct Participants {
 
 /// A participant service and its connections.
 struct Participant {
-    interface: String,
-    consumer: Consumer,
+    service: Located,
     limit: ConcurrencyLimit,
     found: SignatureCache,
 }
 
 impl Participants {
-    pub(crate) fn new(
-        registry: Option<SocketAddr>,
-        beans: Beans,
-        types: Types,
-        sagas: Vec<Shared>,
-    ) -> Self {
+    pub(super) fn new(locator: Locator, beans: Beans, types: Types, sagas: Vec<Shared>) -> Self {
         Self {
-            registry,
-            client: Arc::default(),
+            locator: Arc::new(locator),
             services: Arc::default(),
             beans,
             meant: Arc::default(),
@@ -91,23 +79,13 @@ impl Participants {
         Some(Arc::new(context.after_children(call.id.number)))
     }
 
-    fn client(&self, registry: SocketAddr) -> Result<Arc<RegistryClient>, String> {
-        let mut client = self.client.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(client) = &*client {
-            return Ok(client.clone());
-        }
-        let started = RegistryClient::start(RegistryOptions {
-            app: Some("diwan-saga".to_owned()),
-            ..RegistryOptions::new(Servers::Fixed(vec![registry.to_string()]))
-        });
-        let started = Arc::new(started.map_err(|error| error.to_string())?);
-        Ok(client.insert(started).clone())
-    }
-
     /// Returns the participant for a service name or bean name.
-    async fn find(&self, name: &str) -> Result<Arc<Participant>, String> {
+    async fn find(&self, name: &str, binding: Binding) -> Result<Arc<Participant>, String> {
         let name = self.beans.configured(name).unwrap_or(name);
-        if !Beans::is_bean(name) || self.registry.is_none() {
+        if binding != Binding::Bolt && !name.contains("://") {
+            return self.participant(&format!("{binding}:///{name}"));
+        }
+        if !Beans::is_bean(name) || self.locator.registry.is_none() {
             return self.participant(name);
         }
         let meant = || self.meant.lock().unwrap_or_else(PoisonError::into_inner);
@@ -123,45 +101,15 @@ impl Participants {
         self.participant(&service)
     }
 
-    /// Returns the participant for `interface:version[:uniqueId]`, optionally prefixed with
-    /// `bolt://host:port/`.
     fn participant(&self, name: &str) -> Result<Arc<Participant>, String> {
         let services = self.services.lock();
         let mut services = services.unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = services.get(name) {
             return Ok(known.clone());
         }
-        let (url, service) = match name
-            .strip_prefix("bolt://")
-            .and_then(|rest| rest.split_once('/'))
-        {
-            Some((addr, service)) => (Some(format!("bolt://{addr}")), service),
-            None => (None, name),
-        };
-        let mut parts = service.splitn(3, ':');
-        let interface = parts.next().unwrap_or_default();
-        let mut options = ConsumerOptions {
-            version: parts.next().unwrap_or("1.0").to_owned(),
-            unique_id: parts.next().unwrap_or_default().to_owned(),
-            ..ConsumerOptions::default()
-        };
-        options.connection.reconnect = (Duration::from_millis(10), Duration::from_secs(1));
-        let consumer = match (url, self.registry) {
-            (Some(url), _) => Consumer::direct(interface, &url, options),
-            (None, Some(registry)) => {
-                Consumer::discovered(interface, &*self.client(registry)?, options)
-            }
-            (None, None) => {
-                return Err(format!(
-                    "cannot locate service `{name}`: it has no address, and this node does \
-                     not run the registry"
-                ));
-            }
-        };
         let participant = Arc::new(Participant {
-            interface: interface.to_owned(),
+            service: self.locator.locate(name)?,
             found: SignatureCache::default(),
-            consumer: consumer.map_err(|error| error.to_string())?,
             limit: ConcurrencyLimit::default(),
         });
         services.insert(name.to_owned(), participant.clone());
@@ -200,9 +148,9 @@ impl Invoker for Participants {
             if is_traced {
                 diwan_trace::set("saga.id", call.saga.to_string());
             }
-            let participant = match call.service.kind.as_ref() {
-                "SpringBean" | "SofaRpc" | "sofa" | "bolt" => all.find(&call.service.name).await,
-                other => Err(format!("unsupported ServiceType `{other}`")),
+            let participant = match binding_of(&call.service.kind) {
+                Some(binding) => all.find(&call.service.name, binding).await,
+                None => Err(format!("unsupported ServiceType `{}`", call.service.kind)),
             };
             let knows_java = all.knows_java.load(Relaxed);
             match invoke(participant, &call, &all.types, knows_java).await {
@@ -237,15 +185,27 @@ async fn invoke(
     let participant = participant.map_err(not_called)?;
     // Finish early enough for the outcome to reach the engine before its call timeout.
     let until = Instant::now() + Duration::from_millis(call.left_ms / 10 * 9);
-    let (consumer, method) = (&participant.consumer, &*call.service.method);
-    let sought = MethodCall {
-        interface: &participant.interface,
-        method,
+    let service = &participant.service;
+    let mut sought = MethodCall {
+        interface: &service.interface,
+        method: &call.service.method,
         arguments: &call.args,
         declared: call.service.parameter_types.as_deref(),
         types,
         fills: true,
     };
+    let (route, any_types);
+    if let Some(prefix) = &service.http_prefix {
+        let (verb, path) = sought
+            .method
+            .split_once(" /")
+            .unwrap_or(("POST", sought.method.trim_start_matches('/')));
+        route = format!("{verb} {prefix}/{path}");
+        // JSON has no signatures to search for.
+        any_types = vec!["java.lang.Object".to_owned(); call.args.len()];
+        (sought.method, sought.declared) = (&route, Some(&any_types[..]));
+    }
+    let (consumer, method) = (&service.consumer, sought.method);
     let limit = &participant.limit;
     let attempt = |signature: Vec<String>, values: Vec<Value<'static>>| async move {
         let signature: Vec<&str> = signature.iter().map(String::as_str).collect();

@@ -3,6 +3,7 @@
 mod beans;
 mod concurrency;
 mod invoke;
+mod locate;
 mod metrics;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ use crate::host::{self, HostError, Hosts, Shared, Signal, TRACE_HEADER};
 use beans::Beans;
 use invoke::Participants;
 pub(crate) use invoke::parse_trace;
+use locate::{DiscoverySettings, Locator};
 
 /// Interval between checks at startup, while the first log has no leader or the logs have an older
 /// feature version.
@@ -93,12 +95,17 @@ role_section! { saga: Saga {
     types_file: Option<PathBuf> = None,
     /// maps the service names in saga definitions to RPC services
     services: BTreeMap<String, String> = BTreeMap::new(),
+    /// registry of Dubbo and HTTP participants, as nacos://HOST:PORT or zookeeper://HOST:PORT; by default this node
+    discovery: String = String::new(),
+    /// file with the name and the password with which the engine logs in to that Nacos
+    discovery_login_file: Option<PathBuf> = None,
 } }
 
 #[derive(Debug)]
 struct Config {
     table: Saga,
     users: PasswordFile,
+    discovery: DiscoverySettings,
 }
 
 fn router(hosts: &Hosts) -> Router {
@@ -121,7 +128,13 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let table = Saga::read(text)?;
     within("saga.logs", table.logs as u64, 1, GROUPS.len() as u64)?;
     let users = users("saga.users_file", table.users_file.as_deref())?;
-    Ok(Box::new(Config { table, users }))
+    let discovery =
+        DiscoverySettings::read(&table.discovery, table.discovery_login_file.as_deref())?;
+    Ok(Box::new(Config {
+        table,
+        users,
+        discovery,
+    }))
 }
 
 /// One replicated saga log.
@@ -183,9 +196,9 @@ impl Config {
             table: Arc::new(self.table.services),
             registry: node.registry.clone(),
         };
-        let registry = node.registry.address.get().copied();
+        let locator = Locator::new(&node.registry, self.discovery);
         let sagas = logs.iter().map(|log| log.shared.clone()).collect();
-        let participants = Arc::new(Participants::new(registry, beans, types, sagas));
+        let participants = Arc::new(Participants::new(locator, beans, types, sagas));
         let mut hosts = Vec::new();
         for log in logs {
             node.open_archive(log.shared.archive())?;

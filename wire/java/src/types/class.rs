@@ -1,12 +1,11 @@
-//! Parser for Java class files, which extracts the class name, field types and interface methods
+//! Parser for Java class files, which extracts the class name, its fields and its interface methods
 //! (Java Virtual Machine Specification, chapter 4).
-
-use super::Class;
 
 /// Maximum size of a class file.
 pub(super) const CLASS_BYTES_MAX: usize = 8 << 20;
 
 const INTERFACE: u16 = 0x0200;
+const ABSTRACT: u16 = 0x0400;
 const STATIC: u16 = 0x0008;
 const TRANSIENT: u16 = 0x0080;
 const SYNTHETIC: u16 = 0x1000;
@@ -77,37 +76,102 @@ impl<'a> Constants<'a> {
     }
 }
 
+/// A class as its class file declares it. Types are names such as `java.util.List<com.x.Line>`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Declaration {
+    pub(crate) name: String,
+    pub(crate) is_interface: bool,
+    pub(crate) is_abstract: bool,
+    pub(crate) extends: Option<String>,
+    pub(crate) interfaces: Vec<String>,
+    /// The name and type of each serialized field, in the order of their declaration.
+    pub(crate) fields: Vec<(String, String)>,
+    /// Constant names, if the class is an enum.
+    pub(crate) constants: Vec<String>,
+    /// The methods, if the class is an interface.
+    pub(crate) methods: Vec<Method>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Method {
+    pub(crate) name: String,
+    pub(crate) parameters: Vec<String>,
+    /// The parameter types without generics, which requests name.
+    pub(crate) erased: Vec<String>,
+    /// The parameter names. They are only present if the class was compiled with `-parameters`.
+    pub(crate) names: Vec<String>,
+    /// The return type, or `None` for `void`.
+    pub(crate) result: Option<String>,
+    pub(crate) exceptions: Vec<String>,
+}
+
 /// A field or a method.
 struct Member<'a> {
     flags: u16,
     name: &'a str,
-    /// The generic signature if there is one, and otherwise the descriptor.
     descriptor: &'a str,
+    /// The generic signature if there is one, and otherwise the descriptor.
+    signature: &'a str,
+    names: Vec<String>,
+    exceptions: Vec<String>,
 }
 
 fn member<'a>(reader: &mut Reader<'a>, constants: &Constants<'a>) -> Option<Member<'a>> {
-    let flags = reader.u16()?;
-    let name = constants.text(reader.u16()?)?;
-    let mut descriptor = constants.text(reader.u16()?)?;
-    for _ in 0..reader.u16()? {
-        let attribute = constants.text(reader.u16()?);
-        let length = usize::try_from(reader.u32()?).ok()?;
-        let content = reader.take(length)?;
-        if attribute == Some("Signature")
-            && let Ok(at) = <[u8; 2]>::try_from(content)
-        {
-            descriptor = constants.text(u16::from_be_bytes(at))?;
-        }
-    }
-    Some(Member {
+    let (flags, name) = (reader.u16()?, constants.text(reader.u16()?)?);
+    let descriptor = constants.text(reader.u16()?)?;
+    let mut member = Member {
         flags,
         name,
         descriptor,
-    })
+        signature: descriptor,
+        names: Vec::new(),
+        exceptions: Vec::new(),
+    };
+    for _ in 0..reader.u16()? {
+        let attribute = constants.text(reader.u16()?);
+        let length = usize::try_from(reader.u32()?).ok()?;
+        let mut content = Reader {
+            bytes: reader.take(length)?,
+            at: 0,
+        };
+        match attribute {
+            Some("Signature") if length == 2 => {
+                member.signature = constants.text(content.u16()?)?
+            }
+            Some("Exceptions") => member.exceptions = classes(&mut content, constants)?,
+            Some("MethodParameters") => {
+                for _ in 0..content.u8()? {
+                    member.names.push(
+                        constants
+                            .text(content.u16()?)
+                            .unwrap_or_default()
+                            .to_owned(),
+                    );
+                    content.u16()?;
+                }
+            }
+            _ => {}
+        }
+    }
+    Some(member)
 }
 
-/// Parses a class file into its name and description. Returns `None` if it is invalid.
-pub(super) fn read(bytes: &[u8]) -> Option<(String, Class)> {
+/// Reads a counted list of classes.
+fn classes(reader: &mut Reader<'_>, constants: &Constants<'_>) -> Option<Vec<String>> {
+    let mut names = Vec::new();
+    for _ in 0..reader.u16()? {
+        names.extend(constants.class(reader.u16()?));
+    }
+    Some(names)
+}
+
+/// Splits a method's signature into its parameters and the rest. Its type parameters are skipped.
+fn split(signature: &str) -> Option<(&str, &str)> {
+    signature.split_once('(')?.1.split_once(')')
+}
+
+/// Parses a class file. Returns `None` if it is invalid.
+pub(crate) fn read(bytes: &[u8]) -> Option<Declaration> {
     let mut reader = Reader { bytes, at: 0 };
     if reader.u32()? != 0xCAFE_BABE {
         return None;
@@ -115,44 +179,41 @@ pub(super) fn read(bytes: &[u8]) -> Option<(String, Class)> {
     reader.take(4)?;
     let constants = Constants::read(&mut reader)?;
     let flags = reader.u16()?;
-    let name = constants.class(reader.u16()?)?;
-    let extends = constants.class(reader.u16()?);
-    for _ in 0..reader.u16()? {
-        reader.u16()?;
-    }
-    let mut class = Class {
-        extends: extends.filter(|of| !of.starts_with("java.")),
-        ..Class::default()
+    let mut class = Declaration {
+        is_interface: flags & INTERFACE != 0,
+        is_abstract: flags & ABSTRACT != 0,
+        name: constants.class(reader.u16()?)?,
+        extends: constants.class(reader.u16()?),
+        interfaces: classes(&mut reader, &constants)?,
+        ..Declaration::default()
     };
     for _ in 0..reader.u16()? {
         let field = member(&mut reader, &constants)?;
         if field.flags & ENUM != 0 {
             class.constants.push(field.name.to_owned());
-        } else if field.flags & (STATIC | TRANSIENT | SYNTHETIC) == 0 {
-            let of = Types(field.descriptor).next();
+        } else if field.flags & (STATIC | TRANSIENT | SYNTHETIC) == 0 && flags & ENUM == 0 {
+            let of = Types(field.signature).next();
             class
                 .fields
-                .insert(field.name.to_owned(), of.unwrap_or_default());
+                .push((field.name.to_owned(), of.unwrap_or_default()));
         }
-    }
-    if flags & ENUM != 0 {
-        class.fields.clear();
     }
     for _ in 0..reader.u16()? {
         let method = member(&mut reader, &constants)?;
-        if flags & INTERFACE == 0 || method.flags & (STATIC | SYNTHETIC) != 0 {
+        if !class.is_interface || method.flags & (STATIC | SYNTHETIC) != 0 {
             continue;
         }
-        // Skip the method's type parameters, which precede its arguments.
-        let arguments = method.descriptor.split_once('(')?.1.split_once(')')?.0;
-        let arguments = Types(arguments).collect();
-        class
-            .methods
-            .entry(method.name.to_owned())
-            .or_default()
-            .push(arguments);
+        let (parameters, result) = split(method.signature)?;
+        class.methods.push(Method {
+            name: method.name.to_owned(),
+            parameters: Types(parameters).collect(),
+            erased: Types(split(method.descriptor)?.0).collect(),
+            names: method.names,
+            result: Types(result).next(),
+            exceptions: method.exceptions,
+        });
     }
-    Some((name, class))
+    Some(class)
 }
 
 /// Iterator over the types in a descriptor or signature, as names such as

@@ -1,6 +1,6 @@
 //! Iteration over the classes of a jar, including the nested jars that Spring Boot packages.
 
-use super::class::CLASS_BYTES_MAX;
+use super::class::{CLASS_BYTES_MAX, Declaration, read};
 use diwan_zip::{ZipError, entries};
 
 /// Maximum size of a nested jar.
@@ -17,15 +17,14 @@ pub enum JarError {
     Nested(String, Box<JarError>),
 }
 
-/// Callback that receives the name and content of a class file.
-type Found<'a> = dyn FnMut(&str, &[u8]) -> Result<(), JarError> + 'a;
+type Found<'a> = dyn FnMut(Declaration) + 'a;
 
 /// Calls `found` for each class file.
 ///
 /// # Errors
 ///
 /// Returns an error if the input is not a jar or an entry cannot be read.
-pub(super) fn classes(jar: &[u8], found: &mut Found<'_>) -> Result<(), JarError> {
+pub(crate) fn classes(jar: &[u8], found: &mut Found<'_>) -> Result<(), JarError> {
     each(jar, true, found)
 }
 
@@ -39,7 +38,8 @@ fn each(jar: &[u8], is_outer: bool, found: &mut Found<'_>) -> Result<(), JarErro
         // Skip the copies for other Java versions, which multi-release jars keep in `META-INF/`.
         let is_class = entry.name.ends_with(".class") && !entry.name.starts_with("META-INF/");
         if is_class && !entry.name.ends_with("-info.class") {
-            found(&entry.name, &entry.content(CLASS_BYTES_MAX)?)?;
+            let class = read(&entry.content(CLASS_BYTES_MAX)?);
+            found(class.ok_or_else(|| JarError::NotAClass(entry.name.clone()))?);
         }
     }
     Ok(())

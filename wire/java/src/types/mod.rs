@@ -1,14 +1,15 @@
 //! Type information about an application's classes: field types, enum constants and interface
 //! methods. `diwan saga types` extracts it from the application's jar.
 
-mod class;
-mod jar;
+pub(crate) mod class;
+pub(crate) mod jar;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
+use class::Declaration;
 pub use jar::JarError;
 
 /// An application's classes, by name.
@@ -51,6 +52,24 @@ pub struct Class {
     methods: BTreeMap<String, Vec<Vec<String>>>,
 }
 
+impl From<Declaration> for Class {
+    fn from(declaration: Declaration) -> Self {
+        let mut methods: BTreeMap<String, Vec<Vec<String>>> = BTreeMap::new();
+        for method in declaration.methods {
+            methods
+                .entry(method.name)
+                .or_default()
+                .push(method.parameters);
+        }
+        Self {
+            extends: declaration.extends.filter(|of| !of.starts_with("java.")),
+            fields: declaration.fields.into_iter().collect(),
+            constants: declaration.constants,
+            methods,
+        }
+    }
+}
+
 /// Returns a type's name without its type arguments.
 pub fn raw(of: &str) -> &str {
     of.split_once('<').map_or(of, |(raw, _)| raw).trim()
@@ -78,16 +97,14 @@ const PARENTS_MAX: usize = 64;
 impl Types {
     /// Adds the classes of a jar that are in one of `packages`, or all classes if it is empty.
     pub fn add_jar(&mut self, jar: &[u8], packages: &[String]) -> Result<(), JarError> {
-        let add = &mut |name: &str, bytes: &[u8]| {
-            let (name, class) =
-                class::read(bytes).ok_or_else(|| JarError::NotAClass(name.to_owned()))?;
+        let add = &mut |declaration: Declaration| {
+            let (name, class) = (declaration.name.clone(), Class::from(declaration));
             let is_wanted =
                 packages.is_empty() || packages.iter().any(|of| name.starts_with(of.as_str()));
             if is_wanted && class != Class::default() {
                 // If a class occurs several times, the first one wins, as in a class loader.
                 self.classes.entry(name).or_insert(class);
             }
-            Ok(())
         };
         jar::classes(jar, add)
     }

@@ -1,0 +1,204 @@
+//! Finds a participant: at a fixed address, in the node's registry, or in a Dubbo or Spring Cloud
+//! registry.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use diwan_generic::parse_service;
+use diwan_nacos_client::{NacosClient, NacosOptions};
+use diwan_role::LocalRegistry;
+use diwan_role::secrets::users;
+use diwan_role::settings::ConfigError;
+use diwan_rpc::registry::{
+    DubboOptions, DubboRegistry, RegistryClient, RegistryOptions, Servers, ZooKeeper,
+};
+use diwan_rpc::{Binding, Consumer};
+
+const APPLICATION: &str = "diwan-saga";
+
+/// Returns the binding of a `ServiceType` or of a URL's scheme.
+pub(super) fn binding_of(name: &str) -> Option<Binding> {
+    match name.to_ascii_lowercase().as_str() {
+        "springbean" | "sofarpc" | "sofa" => Some(Binding::Bolt),
+        "triple" => Some(Binding::Triple),
+        "http" => Some(Binding::Rest),
+        scheme => Binding::from_scheme(scheme),
+    }
+}
+
+/// The settings `saga.discovery` and `saga.discovery_login_file`.
+#[derive(Clone, Default)]
+pub(super) struct DiscoverySettings {
+    url: String,
+    login: Option<(String, String)>,
+}
+
+impl DiscoverySettings {
+    pub(super) fn read(url: &str, login_file: Option<&Path>) -> Result<Self, ConfigError> {
+        let problem = match url.split_once("://") {
+            None if url.is_empty() => None,
+            Some(("nacos", _)) => url
+                .parse::<NacosOptions>()
+                .err()
+                .map(|error| error.to_string()),
+            Some(("zookeeper", _)) => url
+                .parse::<ZooKeeper>()
+                .err()
+                .map(|error| error.to_string()),
+            _ => Some("use nacos://HOST:PORT or zookeeper://HOST:PORT".to_owned()),
+        };
+        if let Some(problem) = problem {
+            return Err(ConfigError(format!("saga.discovery: {problem}")));
+        }
+        Ok(Self {
+            url: url.to_owned(),
+            login: users("saga.discovery_login_file", login_file)?
+                .0
+                .into_iter()
+                .next(),
+        })
+    }
+}
+
+impl std::fmt::Debug for DiscoverySettings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.url)
+    }
+}
+
+/// A located service.
+pub(super) struct Located {
+    pub(super) interface: String,
+    pub(super) consumer: Consumer,
+    /// The path that precedes each route of an HTTP service. It is `None` for other services.
+    pub(super) http_prefix: Option<String>,
+}
+
+pub(super) struct Locator {
+    /// Bolt address of this node's registry.
+    pub(super) registry: Option<SocketAddr>,
+    discovery: DiscoverySettings,
+    /// The clients are created on first use, because the node's registry starts after its sagas.
+    bolt: Mutex<Option<RegistryClient>>,
+    dubbo: Mutex<Option<DubboRegistry>>,
+}
+
+fn started<T: Clone>(
+    slot: &Mutex<Option<T>>,
+    start: impl FnOnce() -> Result<T, String>,
+) -> Result<T, String> {
+    let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
+    let client = slot.take().map_or_else(start, Ok)?;
+    Ok(slot.insert(client).clone())
+}
+
+impl Locator {
+    pub(super) fn new(local: &LocalRegistry, mut discovery: DiscoverySettings) -> Self {
+        if let Some(mut nacos) = local
+            .nacos
+            .get()
+            .copied()
+            .filter(|_| discovery.url.is_empty())
+        {
+            if nacos.ip().is_unspecified() {
+                nacos.set_ip(Ipv4Addr::LOCALHOST.into());
+            }
+            discovery.url = format!("nacos://{nacos}");
+        }
+        Self {
+            registry: local.address.get().copied(),
+            discovery,
+            bolt: Mutex::default(),
+            dubbo: Mutex::default(),
+        }
+    }
+
+    /// Connects to the service `name`, which is `interface[:version[:group]]` or the name of an HTTP
+    /// application. The prefix `scheme://host:port/` gives it a binding and an address, and
+    /// `scheme:///` only a binding. The default is Bolt.
+    pub(super) fn locate(&self, name: &str) -> Result<Located, String> {
+        let (mut binding, mut authority, mut service) = (Binding::Bolt, "", name);
+        if let Some((scheme, rest)) = name.split_once("://") {
+            binding =
+                binding_of(scheme).ok_or_else(|| format!("`{name}` has an unsupported scheme"))?;
+            (authority, service) = rest.split_once('/').unwrap_or((rest, ""));
+        }
+        let mut http_prefix = None;
+        if binding == Binding::Rest {
+            // As in Spring Cloud, a host without a port is the name of an application.
+            let path;
+            (service, path) = if authority.is_empty() {
+                service.split_once('/').unwrap_or((service, ""))
+            } else {
+                (authority, service)
+            };
+            authority = if service.contains(':') { service } else { "" };
+            http_prefix = Some(
+                path.split('/')
+                    .filter(|part| !part.is_empty())
+                    .flat_map(|part| ["/", part])
+                    .collect(),
+            );
+            service = service.split(':').next().unwrap_or_default();
+        }
+        let (service, query) = service.split_once('?').unwrap_or((service, ""));
+        let (interface, mut options) = parse_service(service, binding);
+        options.connection.reconnect = (Duration::from_millis(10), Duration::from_secs(1));
+        let consumer = match binding {
+            _ if !authority.is_empty() => Consumer::direct(
+                interface,
+                &format!("{binding}://{authority}?{query}"),
+                options,
+            ),
+            Binding::Bolt => Consumer::discovered(interface, &self.bolt_registry(name)?, options),
+            Binding::Rest => Consumer::discovered(
+                interface,
+                &self.dubbo_registry(name)?.http_applications(),
+                options,
+            ),
+            _ => Consumer::discovered(interface, &self.dubbo_registry(name)?, options),
+        };
+        Ok(Located {
+            interface: interface.to_owned(),
+            consumer: consumer.map_err(|error| error.to_string())?,
+            http_prefix,
+        })
+    }
+
+    fn bolt_registry(&self, name: &str) -> Result<RegistryClient, String> {
+        let missing = || {
+            format!(
+                "cannot locate service `{name}`: it has no address, and this node does not run the registry"
+            )
+        };
+        let registry = self.registry.ok_or_else(missing)?;
+        started(&self.bolt, || {
+            let options = RegistryOptions {
+                app: Some(APPLICATION.to_owned()),
+                ..RegistryOptions::new(Servers::Fixed(vec![registry.to_string()]))
+            };
+            RegistryClient::start(options).map_err(|error| error.to_string())
+        })
+    }
+
+    fn dubbo_registry(&self, name: &str) -> Result<DubboRegistry, String> {
+        let (url, options) = (&self.discovery.url, DubboOptions::new(APPLICATION));
+        if url.is_empty() {
+            return Err(format!(
+                "cannot locate service `{name}`: it has no address, this node has no Nacos port, and saga.discovery is not set"
+            ));
+        }
+        let start = || -> Result<DubboRegistry, Box<dyn std::error::Error>> {
+            if url.starts_with("zookeeper:") {
+                return Ok(DubboRegistry::zookeeper(url.parse()?, options)?);
+            }
+            let mut nacos: NacosOptions = url.parse()?;
+            (nacos.login, nacos.application) =
+                (self.discovery.login.clone(), APPLICATION.to_owned());
+            Ok(DubboRegistry::nacos(&NacosClient::start(nacos)?, options)?)
+        };
+        started(&self.dubbo, || start().map_err(|error| error.to_string()))
+    }
+}
