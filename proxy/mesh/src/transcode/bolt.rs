@@ -112,7 +112,7 @@ pub(super) fn response(bytes: &[u8]) -> Result<Returned<'_>, Failure> {
         )
         .map_err(undecodable)?
         {
-            CallResult::Value(value) => Returned::Value(Some(value)),
+            CallResult::Value(value) => Returned::Value(value),
             CallResult::Exception(thrown) => Returned::Exception(thrown),
             CallResult::Error(message) => Returned::Error(502, message),
             CallResult::Failure { status, message } => {

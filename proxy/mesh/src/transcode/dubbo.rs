@@ -1,8 +1,10 @@
-//! The Dubbo frames of transcoded requests
-//! (`apache/dubbo:dubbo-rpc/dubbo-rpc-dubbo/src/main/java/org/apache/dubbo/rpc/protocol/dubbo/DubboCodec.java`).
+//! The Dubbo frames of transcoded requests.
 
-use diwan_dubbo::{Decoded, HESSIAN2, Kind, Status, write_event};
-use diwan_hessian::{Decoder, Dialect, Encode as _, Encoder, Limits, array_of};
+use diwan_dubbo::{
+    Decoded, Kind, NO_VERSION, RequestHead, ResultKind, Status, descriptor, read_result,
+    write_invocation,
+};
+use diwan_hessian::{Decoder, Dialect, Encode as _, Encoder, Limits};
 
 use super::java::{Invocation, Returned};
 use super::{Transcoded, undecodable};
@@ -11,26 +13,19 @@ use crate::rpc::DUBBO;
 
 pub(super) fn request(call: &Invocation<'_>) -> Transcoded {
     let method = call.method;
-    let version = method.version.as_deref().unwrap_or("0.0.0");
-    // The descriptor of a class is that of its array without the bracket.
-    let descriptors = call
-        .arguments
-        .iter()
-        .map(|(_, class)| array_of(class)[1..].replace('.', "/"));
-    let mut body = Vec::new();
-    let mut encoder = Encoder::new(Dialect::Final, &mut body);
-    for word in [
-        "2.0.2",
-        &method.service,
-        version,
-        &method.name,
-        &descriptors.collect::<String>(),
-    ] {
-        encoder.str(word);
-    }
-    call.arguments
-        .iter()
-        .for_each(|(value, _)| value.encode(&mut encoder));
+    let version = method.version.as_deref().unwrap_or(NO_VERSION);
+    let head = RequestHead {
+        protocol: "2.0.2".into(),
+        path: method.service.as_str().into(),
+        version: version.into(),
+        method: method.name.as_str().into(),
+    };
+    let descriptor = descriptor(call.arguments.iter().map(|(_, class)| class.as_str()));
+    let arguments = |encoder: &mut Encoder<'_>| {
+        call.arguments
+            .iter()
+            .for_each(|(value, _)| value.encode(encoder))
+    };
     let timeout = call.timeout_ms.to_string();
     let own = [
         ("path", &*method.service),
@@ -42,23 +37,17 @@ pub(super) fn request(call: &Invocation<'_>) -> Transcoded {
         .attachments
         .iter()
         .map(|(key, value)| (key.as_str(), value.as_str()));
-    encoder.map_begin(None);
-    for (key, value) in forwarded
+    let attachments = forwarded
         .chain(own)
-        .chain(method.group.as_deref().map(|group| ("group", group)))
-    {
-        encoder.str(key);
-        encoder.str(value);
-    }
-    encoder.map_end();
-    drop(encoder);
+        .chain(method.group.as_deref().map(|group| ("group", group)));
     let mut frame = Vec::new();
-    write_event(
+    write_invocation(
         &mut frame,
-        Kind::Request { two_way: true },
-        HESSIAN2,
-        0,
-        &body,
+        (0, true),
+        &head,
+        &descriptor,
+        arguments,
+        attachments,
     );
     Transcoded::Call {
         codec: DUBBO,
@@ -73,14 +62,14 @@ pub(super) fn response(bytes: &[u8]) -> Result<Returned<'_>, Failure> {
     else {
         return Err(undecodable("the frame is incomplete"));
     };
-    let mut decoder = Decoder::with(frame.body, Some(Dialect::Final), Limits::default());
+    let decoder = |bytes| Decoder::with(bytes, Some(Dialect::Final), Limits::default());
     let returned = match frame.head.kind {
-        // The flags 3 to 5 mean the same as 0 to 2, with attachments after the value.
         Kind::Response { status } if status == Status::Ok as u8 => {
-            decoder.int().and_then(|flag| match flag % 3 {
-                0 => decoder.get().map(Returned::Exception),
-                1 => decoder.get().map(|value| Returned::Value(Some(value))),
-                _ => Ok(Returned::Value(None)),
+            read_result(frame.body, Limits::default(), |_, _| {}).and_then(|result| {
+                match result.kind {
+                    ResultKind::Exception => decoder(result.value).get().map(Returned::Exception),
+                    ResultKind::Value => decoder(result.value).get().map(Returned::Value),
+                }
             })
         }
         kind => {
@@ -90,7 +79,7 @@ pub(super) fn response(bytes: &[u8]) -> Result<Returned<'_>, Failure> {
                 Kind::Response { status: 100 } => 503,
                 _ => 502,
             };
-            decoder
+            decoder(frame.body)
                 .str()
                 .map(|message| Returned::Error(code, message.unwrap_or_default().into_owned()))
         }

@@ -52,7 +52,7 @@ pub(super) struct Invocation<'a> {
 
 /// The result of a call that reached a server.
 pub(super) enum Returned<'a> {
-    Value(Option<Value<'a>>),
+    Value(Value<'a>),
     Exception(Throwable),
     /// The server could not call the method. The number is the equivalent HTTP status.
     Error(u16, String),
@@ -200,9 +200,7 @@ impl Gateway {
             Protocol::Dubbo => dubbo::response(frame)?,
         };
         Ok(match returned {
-            Returned::Value(value) => {
-                json_response(200, &value.as_ref().map_or(Json::Null, from_value))
-            }
+            Returned::Value(value) => json_response(200, &from_value(&value)),
             Returned::Exception(thrown) => json_response(
                 500,
                 &json!({ "exception": thrown.class, "message": thrown.message }),
