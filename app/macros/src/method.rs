@@ -253,7 +253,10 @@ impl Method {
             let service = ::std::sync::Arc::clone(&self.0);
             ::diwan::rpc::server::stream_method(#table, #java_type, move |requests: ::diwan::rpc::Streaming<#tuple>| {
                 let service = ::std::sync::Arc::clone(&service);
-                async move { ::core::result::Result::Ok(#result) }
+                async move {
+                    let responses = #result;
+                    ::core::result::Result::Ok(responses)
+                }
             })
         })
     }

@@ -86,6 +86,7 @@ pub(super) struct Attempts {
 }
 
 type Entries = Vec<(String, String)>;
+type Encoded = Result<Vec<u8>, String>;
 
 impl Inner {
     pub(super) fn new(
@@ -635,7 +636,7 @@ fn encoders<'a, A: Sync, T, E>(
     arguments: &'a A,
 ) -> (
     Option<impl Fn(&mut Encoder<'_>) + Sync + 'a>,
-    impl Fn(u8) -> Option<Result<Vec<u8>, String>> + Sync + 'a,
+    impl Fn(u8) -> Option<Encoded> + Sync + 'a,
 ) {
     let hessian = codecs.hessian.as_ref().map(|hessian| {
         move |encoder: &mut Encoder<'_>| (hessian.encode_arguments)(arguments, encoder)

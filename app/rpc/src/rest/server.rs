@@ -435,8 +435,10 @@ impl Reply {
     fn send(&mut self, mut response: Response, entries: &[(String, String)]) -> Sent {
         let bytes = response.body().size_hint().lower() as usize;
         headers::extend_with_baggage(response.headers_mut(), entries);
-        // The receiver is gone if the client has disconnected.
-        let _ = self.sender.take().map(|sender| sender.send(response));
+        if let Some(sender) = self.sender.take() {
+            // The receiver is gone if the client has disconnected.
+            let _ = sender.send(response);
+        }
         Ok(bytes)
     }
 
