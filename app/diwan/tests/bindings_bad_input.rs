@@ -152,6 +152,25 @@ fn wrapped(serialization: &str, argument: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
+async fn an_exception_is_a_grpc_status_for_dubbo_go() {
+    let (_server, stream) = start().await;
+    let (mut client, connection) = h2::client::handshake(stream).await.unwrap();
+    tokio::spawn(connection);
+    let request = http::Request::post("http://localhost/com.x.Hello/fail")
+        .header("content-type", "application/grpc+proto")
+        .header("user-agent", "grpc-go-triple/0.1.0 (go1.24)");
+    let (response, mut sender) = client
+        .send_request(request.body(()).unwrap(), false)
+        .unwrap();
+    let body = wrapped("hessian2", b"\x91");
+    sender.send_data(body.into(), true).unwrap();
+    let response = response.await.unwrap();
+    let field = |name| response.headers()[name].to_str().unwrap();
+    assert_eq!(field("grpc-status"), "2");
+    assert!(field("grpc-message").contains("declined"));
+}
+
+#[tokio::test]
 async fn triple() {
     let (server, stream) = start().await;
     let (client, connection) = h2::client::handshake(stream).await.unwrap();

@@ -160,6 +160,8 @@ pub(super) struct Reply {
     pub(super) messages: Option<(Messages, diwan_hessian::Limits)>,
     pub(super) variant: Variant,
     pub(super) is_protobuf: bool,
+    /// Whether the client accepts an exception object in place of the result.
+    pub(super) reads_exceptions: bool,
 }
 
 impl Reply {
@@ -199,8 +201,7 @@ impl Respond for Reply {
         message: &dyn Display,
         entries: &[(String, String)],
     ) -> Sent {
-        // Only Dubbo's wrappers can carry an exception object.
-        if let (Some(exception), Variant::Dubbo) = (hessian, self.variant) {
+        if let Some(exception) = hessian.filter(|_| self.reads_exceptions) {
             let (mut head, code) = (
                 response_head(),
                 HeaderValue::from_static(names::BUSINESS_EXCEPTION),

@@ -14,7 +14,7 @@ use diwan_sofarpc::names::{TARGET_SERVICE, codec};
 use diwan_triple::{Code, FramingError, names, parse_timeout};
 use h2::RecvStream;
 use h2::server::SendResponse;
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_TYPE, USER_AGENT};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use tokio::time::{Instant, sleep, timeout};
@@ -190,6 +190,13 @@ fn service_of<'h>(head: &'h Parts, interface: &'h str) -> (Variant, ServiceKey<'
     }
 }
 
+/// Whether the client is built on a gRPC library, as dubbo-go is. Such a client ignores Dubbo's
+/// exception header, and would decode an exception object as the result
+/// (`apache/dubbo-go:protocol/triple/triple_protocol/codec.go`).
+fn is_grpc_library(head: &Parts) -> bool {
+    text(&head.headers, USER_AGENT.as_str()).is_some_and(|agent| agent.starts_with("grpc-"))
+}
+
 /// Finds a method. The name of a gRPC method usually starts with a capital, and a Java name does not.
 fn method_of<'e>(entry: &'e Entry, name: &str) -> Option<&'e MethodEntry> {
     entry.find_by_name(name).or_else(|| {
@@ -230,6 +237,7 @@ async fn handle(head: Parts, mut messages: Messages, writer: Writer, dispatcher:
         messages: None,
         variant,
         is_protobuf: info.has_protobuf,
+        reads_exceptions: variant == Variant::Dubbo && !is_grpc_library(&head),
     };
     let is_built_in = entry.is_some() && name.starts_with('$');
     if info.is_stream || method.is_none() && !is_built_in {
