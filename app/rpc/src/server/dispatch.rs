@@ -130,7 +130,7 @@ impl Entry {
 
 impl Dispatcher {
     /// Runs a request. `for_rules` decodes its arguments, if a guard rule needs them.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn dispatch(
         &self,
         target: &Target<'_>,
@@ -138,7 +138,9 @@ impl Dispatcher {
         for_rules: impl FnOnce() -> guard::Arguments,
         mut finish: Finish,
     ) {
-        if let Err(message) = self.before(target, &mut finish) {
+        if !self.filters.is_empty()
+            && let Err(message) = self.before(target, &mut finish)
+        {
             return finish.reject(Rejection::Filter, &message);
         }
         finish.timings.end(|details| &mut details.filters);
@@ -148,7 +150,7 @@ impl Dispatcher {
         let caller = finish.context.as_ref().and_then(|context| context.caller());
         let resources = method.callers.of(caller.unwrap_or_default());
         let looked_at = resources.look_at_arguments().then(for_rules);
-        let now = finish.reply().connection().now();
+        let now = finish.connection().now();
         if let Err(refused) = finish.enter(resources, looked_at.unwrap_or_default(), now) {
             return finish.reject(Rejection::Limit, &message(&refused));
         }
@@ -198,9 +200,6 @@ impl Dispatcher {
     }
 
     fn before(&self, target: &Target<'_>, finish: &mut Finish) -> Result<(), String> {
-        if self.filters.is_empty() {
-            return Ok(());
-        }
         let remote = finish.remote();
         let Some(context) = &finish.context else {
             return Ok(());
@@ -219,7 +218,7 @@ impl Dispatcher {
             service: target.service.to_string(),
             method: target.method.to_owned(),
             remote,
-            began: finish.reply().connection().now(),
+            began: finish.connection().now(),
         }));
         Ok(())
     }

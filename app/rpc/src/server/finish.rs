@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use diwan_guard::Refused;
 use diwan_hessian::Encode;
+use diwan_net::Connection;
 use diwan_net::bolt::Responder;
 use tokio::time::Instant;
 
@@ -44,6 +45,7 @@ pub(super) struct Watched {
 }
 
 impl Finish {
+    #[inline]
     pub(super) fn of_bolt(
         responder: Responder,
         context: Arc<Context>,
@@ -57,6 +59,7 @@ impl Finish {
         Self::create(Reply::Other(Box::new(reply)), context, timings)
     }
 
+    #[inline]
     fn create(reply: Reply, context: Arc<Context>, timings: PhaseTimings) -> Self {
         Self {
             reply,
@@ -77,11 +80,20 @@ impl Finish {
     }
 
     #[inline]
-    pub(super) fn remote(&mut self) -> SocketAddr {
-        self.reply().connection().remote()
+    pub(super) fn connection(&self) -> &Connection {
+        match &self.reply {
+            Reply::Bolt(responder) => responder.connection(),
+            Reply::Other(reply) => reply.connection(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn remote(&self) -> SocketAddr {
+        self.connection().remote()
     }
 
     /// Checks the request against the rate limits and circuit breakers.
+    #[inline]
     pub(super) fn enter(
         &mut self,
         resources: Rc<Resources>,
@@ -126,6 +138,7 @@ impl Finish {
     }
 
     /// Removes and returns the baggage of the response.
+    #[inline]
     pub(crate) fn take_baggage(&self) -> Vec<(String, String)> {
         self.context
             .as_ref()
@@ -137,7 +150,11 @@ impl Finish {
     pub(super) fn value(&mut self, value: Payload<'_>) {
         let entries = self.take_baggage();
         self.timings.end(|details| &mut details.method);
-        let sent = self.reply().value(value, &entries);
+        // A static call lets the compiler inline Bolt's encoder.
+        let sent = match &mut self.reply {
+            Reply::Bolt(responder) => responder.value(value, &entries),
+            Reply::Other(reply) => reply.value(value, &entries),
+        };
         self.sent(sent, Outcome::Value);
     }
 

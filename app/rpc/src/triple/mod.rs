@@ -3,6 +3,7 @@
 //! It uses `h2` directly. A request stays on its connection's worker, as with the other bindings,
 //! and flow control follows the application's reads and writes.
 
+mod batch;
 mod client;
 mod encoding;
 mod health;

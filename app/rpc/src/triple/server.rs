@@ -19,6 +19,7 @@ use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::batch::Batched;
 use super::encoding::Variant;
 use super::health;
 use super::reply::{Reply, Writer};
@@ -79,12 +80,13 @@ async fn serve(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseReason {
     let connection = socket.connection().clone();
     connection.set_not_releasable();
     let limits = connection.limits();
+    let socket = Batched::new(socket);
     let handshake = h2::server::Builder::new()
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(HEADER_BYTES_MAX)
         .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .handshake::<_, Bytes>(socket);
+        .handshake::<_, Bytes>(socket.clone());
     let mut http2 = match timeout(limits.frame_timeout, handshake).await {
         Ok(Ok(http2)) => http2,
         Ok(Err(error)) => return close_reason(error, &connection),
@@ -125,11 +127,13 @@ async fn serve(socket: Socket, dispatcher: Rc<Dispatcher>) -> CloseReason {
                     return Poll::Ready(close_reason(error, &connection));
                 }
                 Poll::Ready(None) => return Poll::Ready(CloseReason::Peer),
-                Poll::Pending if instruction == Some(Instruction::Close) => {
-                    return Poll::Ready(CloseReason::Drained);
-                }
-                Poll::Pending => return Poll::Pending,
+                Poll::Pending => break,
             }
+        }
+        match socket.poll_send(cx) {
+            Poll::Ready(Err(error)) => Poll::Ready(CloseReason::Io(error)),
+            _ if instruction == Some(Instruction::Close) => Poll::Ready(CloseReason::Drained),
+            _ => Poll::Pending,
         }
     })
     .await
