@@ -146,6 +146,7 @@ DIFFERENCES = {
     "blacklisted-class": "a class is never made from its name, so it is data like any other",
     "command-response": "an answer, status 6 (no processor), instead of silence",
     "command-unknown": "an answer, status 6 (no processor), and the connection lives on",
+    "not-bolt": "the Rust server also serves REST on this port, so it sends an HTTP response",
 }
 
 
