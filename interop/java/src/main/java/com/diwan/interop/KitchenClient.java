@@ -1,6 +1,7 @@
 package com.diwan.interop;
 
 import com.alipay.remoting.Connection;
+import com.alipay.remoting.config.Configs;
 import com.alipay.remoting.rpc.RpcClient;
 import com.alipay.sofa.rpc.api.GenericService;
 import com.alipay.sofa.rpc.api.future.SofaResponseFuture;
@@ -462,7 +463,9 @@ final class KitchenClient {
 
     private void connection(String host, int port) {
         cases.put("heartbeat", () -> {
-            // Main has shortened the idle time. First proof that this can fail: a server that never answers loses the connection.
+            // SOFABolt reads the interval when it connects, and closes a connection after three missed heartbeats. The other
+            // cases keep the default, because 300 ms would close their connection whenever the server computes for two seconds.
+            System.setProperty(Configs.TCP_IDLE, "300");
             RpcClient client = new RpcClient();
             client.startup();
             try (ServerSocket deaf = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
@@ -476,6 +479,7 @@ final class KitchenClient {
                 Thread.sleep(500);
                 isTrue("the idle connection is still open", answered.isFine());
             } finally {
+                System.clearProperty(Configs.TCP_IDLE);
                 client.shutdown();
             }
         });
@@ -589,7 +593,8 @@ final class KitchenClient {
                 try {
                     equal(expected, Text.of(remote.apply(input)));
                 } catch (RuntimeException e) {
-                    throw new Wrong("for " + shortened(Text.of(input)) + ": " + (e instanceof Wrong ? e.getMessage() : e.toString()));
+                    // The cause comes first, because the report cuts the line and the input can be long.
+                    throw new Wrong((e instanceof Wrong ? e.getMessage() : e.toString()) + " for " + shortened(Text.of(input)));
                 }
             }
         });

@@ -20,8 +20,6 @@ public final class Main {
         hessian-generate SEED COUNT                         frames of random values to stdout""";
 
     public static void main(String[] args) throws Exception {
-        // Heartbeats soon enough to be seen; before any class of bolt reads it.
-        setDefault("bolt.tcp.heartbeat.interval", "300");
         setDefault("invoke.baggage.enable", "true");
         List<String> plain = new ArrayList<>(List.of(args));
         String only = option(plain, "--only");
