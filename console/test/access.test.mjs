@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 import { request } from "playwright-core";
 import { assertAccessible, MARKUP, openDialog, row, settled, setup, shows, submit } from "./support/index.mjs";
 
@@ -93,6 +94,8 @@ test("a viewer cannot act, and can change the password", {}, async (page) => {
   await dialog.getByRole("button", { name: "Change password" }).click();
   await shows(dialog, "The current password is wrong.");
   await dialog.getByLabel("Current password").fill(PASSWORD);
+  // The change ends the session, so the page's own requests get 401 while a slow login form is still loading.
+  await page.route("**/login", (route) => sleep(1000).then(() => route.continue()), { times: 1 });
   await dialog.getByRole("button", { name: "Change password" }).click();
   await page.waitForURL(/\/login$/);
   await logIn(page, "vera", "another-horse");

@@ -47,6 +47,14 @@ function parseBody(text: string): unknown {
   }
 }
 
+let isLeaving = false;
+
+/** Navigates to the login form after the session has ended. Later 401 responses do not reload, which would cancel the navigation. */
+export function openLogin(): void {
+  isLeaving = true;
+  location.assign("/login");
+}
+
 /** Sends a request and returns the successful response. Strings and blobs are sent unchanged, other bodies as JSON. */
 export async function send(method: string, target: string, body?: unknown): Promise<Response> {
   const isRaw = body === undefined || typeof body === "string" || body instanceof Blob;
@@ -57,7 +65,8 @@ export async function send(method: string, target: string, body?: unknown): Prom
   if (response.ok) return response;
   const error = new RequestError(response.status, parseBody(await response.text()), method);
   // The session has expired. A reload leads to the login form. A form keeps its input and shows the error instead.
-  if (response.status === 401 && method === "GET" && !document.querySelector("dialog[open], [data-unsaved]")) location.reload();
+  const hasExpired = response.status === 401 && method === "GET" && !isLeaving;
+  if (hasExpired && !document.querySelector("dialog[open], [data-unsaved]")) location.reload();
   throw error;
 }
 

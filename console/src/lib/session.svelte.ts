@@ -1,7 +1,7 @@
 // The logged-in user, and the roles that the node runs.
 
 import type { Identity, NodeStatus, UserRole } from "./api";
-import { get } from "./request";
+import { get, openLogin } from "./request";
 
 const ROLES: string[] = ["viewer", "operator", "admin"] satisfies UserRole[];
 
@@ -41,5 +41,5 @@ export async function loadSession(): Promise<void> {
 
 export async function logOut(): Promise<void> {
   await fetch("/logout", { method: "POST" });
-  location.assign("/login");
+  openLogin();
 }

@@ -1,5 +1,6 @@
 <script lang="ts">
   import { post, roleNames, session, translate } from "../lib";
+  import { openLogin } from "../lib/request";
   import { logOut } from "../lib/session.svelte";
   import { Dialog, Field, Icon } from "../ui";
   import { m } from "./messages";
@@ -32,7 +33,7 @@
   submit={m.changePassword}
   role="viewer"
   run={() => post("/password", { old_password: form.old_password, new_password: form.new_password })}
-  ondone={() => location.assign("/login")}
+  ondone={openLogin}
 >
   <Field label={m.oldPassword} type="password" autocomplete="current-password" required bind:value={form.old_password} />
   <Field label={m.newPassword} type="password" autocomplete="new-password" required bind:value={form.new_password} />
