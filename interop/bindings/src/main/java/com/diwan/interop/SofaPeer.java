@@ -6,6 +6,8 @@ import com.alipay.sofa.rpc.config.ConsumerConfig;
 import com.alipay.sofa.rpc.config.ProviderConfig;
 import com.alipay.sofa.rpc.config.ServerConfig;
 import com.alipay.sofa.rpc.transport.SofaStreamObserver;
+import com.diwan.interop.pb.SofaPbBeltTriple.IPbBelt;
+import com.diwan.interop.pb.SofaPbKitchenTriple.IPbKitchen;
 import java.util.Set;
 import org.apache.dubbo.common.stream.StreamObserver;
 
@@ -27,6 +29,8 @@ public final class SofaPeer {
         export(triple, Kitchen.class, new KitchenImpl(), null);
         export(triple, Kitchen.class, new KitchenImpl(), "annex");
         export(triple, SofaBelt.class, new SofaBeltImpl(), null);
+        export(triple, IPbKitchen.class, new SofaStubs.KitchenStub(), null);
+        export(triple, IPbBelt.class, new SofaStubs.BeltStub(), null);
         export(new ServerConfig().setProtocol("rest").setHost("127.0.0.1").setPort(restPort), Menu.class, new MenuImpl(), null);
         System.out.println("listening");
         Thread.currentThread().join();
@@ -41,7 +45,7 @@ public final class SofaPeer {
             .setDirectUrl(protocol + "://" + address).setRegister(false).setTimeout(20_000).refer();
     }
 
-    private static void fails(String part, KitchenClient.Case call) {
+    static void fails(String part, KitchenClient.Case call) {
         try {
             call.run();
         } catch (Throwable thrown) {
@@ -81,6 +85,7 @@ public final class SofaPeer {
                 return Observer.ofSofa(belt.sum(Observer.ofDubbo(total)));
             }
         });
+        SofaStubs.addCases(client, refer(IPbKitchen.class, "tri", address, null), refer(IPbBelt.class, "tri", address, null));
         Menu menu = refer(Menu.class, "rest", address, null);
         Menu local = new MenuImpl();
         client.add("rest", () -> {
