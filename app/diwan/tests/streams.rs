@@ -22,6 +22,12 @@ trait Feed {
     async fn panic(&self, item: i32) -> Streaming<i32>;
 }
 
+#[diwan::service(interface = "com.x.Ticker", codecs(protobuf))]
+trait Ticker {
+    async fn ticks(&self, count: u32) -> Streaming<u32>;
+    async fn ignore(&self, ticks: Streaming<u32>) -> u32;
+}
+
 #[derive(Default)]
 struct Feeder {
     produced: Arc<AtomicUsize>,
@@ -62,6 +68,25 @@ impl Feed for Feeder {
     }
 }
 
+/// Returns `count` messages of seven bytes each, and counts those that have been produced.
+fn ticks(count: u32, produced: &Arc<AtomicUsize>) -> Streaming<u32> {
+    let produced = produced.clone();
+    Streaming::iter((0..count).map(move |tick| {
+        produced.fetch_add(1, Relaxed);
+        1 + tick % 100
+    }))
+}
+
+impl Ticker for Feeder {
+    async fn ticks(&self, count: u32) -> Streaming<u32> {
+        ticks(count, &self.produced)
+    }
+
+    async fn ignore(&self, _ticks: Streaming<u32>) -> u32 {
+        std::future::pending().await
+    }
+}
+
 fn start(write_timeout: Duration) -> (Server, Arc<Feeder>, FeedClient) {
     let feeder = Arc::new(Feeder::default());
     let limits = ConnectionLimits {
@@ -74,6 +99,7 @@ fn start(write_timeout: Duration) -> (Server, Arc<Feeder>, FeedClient) {
     });
     let server = server
         .publish(FeedServer::shared(feeder.clone()))
+        .publish(TickerServer::shared(feeder.clone()))
         .start()
         .unwrap();
     let client = FeedClient::direct(&format!("tri://{}", server.local_addr()), patient()).unwrap();
@@ -142,6 +168,31 @@ async fn requests_that_are_never_read_stop_the_client_until_its_deadline() {
     );
     assert!(produced.load(Relaxed) <= BUFFERED_ITEMS_MAX, "{produced:?}");
     until(async || server.in_flight() == 0).await;
+}
+
+#[tokio::test]
+async fn unread_streams_of_tiny_messages_leave_the_connection_open() {
+    // Each stream fits into its window. Together they have more frames than `h2` buffers.
+    const STREAMS: usize = 4;
+    const TICKS: u32 = 36_000;
+    let (server, feeder, _other_client) = start(Duration::from_secs(600));
+    let url = format!("tri://{}", server.local_addr());
+    let ticker = TickerClient::direct(&url, patient()).unwrap();
+    let mut unread = Vec::new();
+    for count in 1..=STREAMS {
+        unread.push(ticker.ticks(TICKS).await.unwrap());
+        let (ticker, requests) = (ticker.clone(), ticks(TICKS, &feeder.produced));
+        tokio::spawn(async move { ticker.ignore(requests).await });
+        until(async || feeder.produced.load(Relaxed) == 2 * count * TICKS as usize).await;
+    }
+    for mut stream in unread {
+        for tick in 0..TICKS {
+            assert_eq!(stream.message().await.unwrap(), Some(1 + tick % 100));
+        }
+        assert_eq!(stream.message().await.unwrap(), None);
+    }
+    until(async || server.in_flight() == STREAMS).await;
+    assert_eq!(server.stats().connections_closed.load(Relaxed), 0);
 }
 
 #[tokio::test]

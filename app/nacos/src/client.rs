@@ -8,7 +8,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use crate::connection::Connection;
-use crate::driver::{Place, Shared, Subscription, Work, query};
+use crate::driver::{Address, Shared, Subscription, Work, query};
 use crate::{NacosError, NacosOptions};
 
 /// The group and name of a configuration or a service. A string converts to a key in
@@ -208,18 +208,18 @@ impl NacosClient {
     /// registration of the same service and address.
     pub fn register(&self, key: impl Into<Key>, instance: Instance) -> Registration {
         let (key, id, mut state) = (key.into(), diwan_random::random(), self.shared.lock());
-        let place = (instance.ip.clone(), instance.port);
+        let address = (instance.ip.clone(), instance.port);
         state
             .instances
             .entry(key.clone())
             .or_default()
-            .insert(place.clone(), (id, instance));
+            .insert(address.clone(), (id, instance));
         self.shared
             .schedule(&mut state, Work::Register(key.clone()));
         Registration {
             client: self.clone(),
             key,
-            place,
+            address,
             id,
         }
     }
@@ -257,7 +257,7 @@ async fn connected(shared: &Shared) -> Connection {
 pub struct Registration {
     client: NacosClient,
     key: Key,
-    place: Place,
+    address: Address,
     id: u64,
 }
 
@@ -266,10 +266,10 @@ impl Drop for Registration {
         let mut state = self.client.shared.lock();
         if let Some(instances) = state.instances.get_mut(&self.key)
             && instances
-                .get(&self.place)
+                .get(&self.address)
                 .is_some_and(|(id, _)| *id == self.id)
         {
-            instances.remove(&self.place);
+            instances.remove(&self.address);
             self.client
                 .shared
                 .schedule(&mut state, Work::Register(self.key.clone()));

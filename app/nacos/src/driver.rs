@@ -17,6 +17,8 @@ use crate::{ConfigContent, Key, NacosError, NacosOptions};
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3));
 const HEALTH_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// Delay before a new connection is checked again. Nacos 2 sends no signal when it has registered one.
+const UNREGISTERED_RETRY_AFTER: Duration = Duration::from_millis(10);
 /// Interval at which a configuration is read again, in case a notification was lost.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// Time after a reconnect for which an empty list does not replace a list with instances. A server
@@ -26,7 +28,7 @@ const EMPTY_LIST_HOLD: Duration = Duration::from_secs(15);
 const NOT_FOUND: i64 = 300;
 
 /// The IP address and port of an instance.
-pub(crate) type Place = (String, u16);
+pub(crate) type Address = (String, u16);
 
 /// Something that must be sent to the server or read from it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,7 +51,7 @@ pub(crate) struct State {
     pub(crate) configs: BTreeMap<Key, watch::Sender<Option<ConfigContent>>>,
     pub(crate) services: BTreeMap<Key, Subscription>,
     /// The instances that should be registered, each with the ID of its registration.
-    pub(crate) instances: BTreeMap<Key, BTreeMap<Place, (u64, Instance)>>,
+    pub(crate) instances: BTreeMap<Key, BTreeMap<Address, (u64, Instance)>>,
     /// Pending work, with the time at which it is due.
     agenda: BTreeMap<Work, Instant>,
     pub(crate) last_error: NacosError,
@@ -141,7 +143,7 @@ impl Shared {
     async fn work(&self, connection: &Connection) -> NacosError {
         let check = async || connection.request("HealthCheckRequest", &json!({})).await;
         // The server registers the stream concurrently with the first requests.
-        let give_up_at = Instant::now() + self.options.timeout;
+        let deadline = Instant::now() + self.options.timeout;
         while let Err(error) = check().await {
             if !matches!(
                 error,
@@ -149,11 +151,11 @@ impl Shared {
                     code: UNREGISTERED,
                     ..
                 }
-            ) || Instant::now() > give_up_at
+            ) || Instant::now() > deadline
             {
                 return error;
             }
-            sleep(Duration::from_millis(10)).await;
+            sleep(UNREGISTERED_RETRY_AFTER).await;
         }
         self.connected(connection);
         // The instances that this connection has registered.
@@ -307,7 +309,7 @@ impl Shared {
             subscribe: true,
             clusters: String::new(),
         };
-        self.listed(
+        self.apply_list(
             connection
                 .request("SubscribeServiceRequest", &request)
                 .await?,
@@ -316,12 +318,12 @@ impl Shared {
     }
 
     /// Applies the instance list of a response or a push.
-    fn listed(&self, mut message: Json) {
+    fn apply_list(&self, mut message: Json) {
         let list = message
             .get_mut("serviceInfo")
             .map(Json::take)
             .unwrap_or_default();
-        let list = match serde_json::from_value::<Listed>(list) {
+        let list = match serde_json::from_value::<InstanceList>(list) {
             Ok(list) => list,
             Err(error) => {
                 return tracing::warn!(%error, "ignored an invalid instance list from Nacos");
@@ -389,7 +391,7 @@ impl Shared {
 
     fn pushed(&self, class: &str, body: Json) {
         match (class, body["group"].as_str(), body["dataId"].as_str()) {
-            ("NotifySubscriberRequest", ..) => self.listed(body),
+            ("NotifySubscriberRequest", ..) => self.apply_list(body),
             ("ConfigChangeNotifyRequest", Some(group), Some(name)) => {
                 let (key, mut state) = (Key::new(group, name), self.lock());
                 if state.configs.contains_key(&key) {
@@ -404,7 +406,7 @@ impl Shared {
 /// The fields of an instance list that the client needs. The others may be null.
 #[derive(serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Listed {
+struct InstanceList {
     name: String,
     group_name: String,
     #[serde(default)]

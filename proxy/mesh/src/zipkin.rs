@@ -92,7 +92,7 @@ impl Reporter {
             number("batch_size", 100) as usize,
             seconds("batch_interval", 1),
         );
-        let [address] = section.texts("addresses")[..] else {
+        let [address] = section.strings("addresses")[..] else {
             section.error("addresses", "must have exactly one URL");
             return None;
         };

@@ -219,6 +219,46 @@ async fn callers_that_do_not_read_leave_a_shared_connection_usable() {
 }
 
 #[tokio::test]
+async fn a_stalled_stream_of_tiny_frames_leaves_its_connection_open() {
+    // The frames fit into the proxy's window, but they are more than `h2` buffers.
+    const FRAMES: usize = 280_000;
+    const HOST_WINDOW: usize = 65_535;
+    let mut main = Scripted::start(100).await;
+    let web = Web::start(&json!({ "clusters": [cluster("app", &[main.addr])] }));
+    let stream = TcpStream::connect(web.addr).await.unwrap();
+    let mut builder = h2::client::Builder::new();
+    let handshake = builder
+        .max_send_buffer_size(1000)
+        .handshake::<_, Bytes>(stream);
+    let (mut caller, mut connection) = handshake.await.unwrap();
+    let mut pings = connection.ping_pong().unwrap();
+    tokio::spawn(connection);
+    let request = Request::post("http://test/x.Y/z").body(()).unwrap();
+    let (_response, mut upload) = caller.send_request(request, false).unwrap();
+    let mut accepted = main.next().await;
+    upload
+        .send_data(vec![0; HOST_WINDOW].into(), false)
+        .unwrap();
+    let tiny: Vec<u8> = (0..FRAMES).map(|index| index as u8).collect();
+    for byte in &tiny {
+        upload.reserve_capacity(1000);
+        while upload.capacity() == 0 {
+            soon(std::future::poll_fn(|cx| upload.poll_capacity(cx)))
+                .await
+                .unwrap()
+                .unwrap();
+        }
+        upload.send_data(vec![*byte].into(), false).unwrap();
+    }
+    // The response proves that the proxy has read the frames, while the host has read none.
+    soon(pings.ping(h2::Ping::opaque())).await.unwrap();
+    upload.send_trailers(status(0)).unwrap();
+    let body = accepted.request.body_mut();
+    assert!(take(body, usize::MAX).await[HOST_WINDOW..] == tiny);
+    assert_eq!(soon(body.trailers()).await.unwrap(), Some(status(0)));
+}
+
+#[tokio::test]
 async fn versions_are_converted_in_both_directions_with_large_headers() {
     let large = "x".repeat(100_000);
     let inner = Web::start(

@@ -288,6 +288,7 @@ impl Scripted {
                 tokio::spawn(async move {
                     let mut server = h2::server::Builder::new()
                         .max_concurrent_streams(streams_max)
+                        .data_frame_budget(usize::MAX)
                         .handshake(stream)
                         .await
                         .unwrap();

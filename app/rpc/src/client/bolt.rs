@@ -12,13 +12,27 @@ use crate::phase_timings::PhaseTimings;
 
 /// One attempt of a call over Bolt.
 pub(super) struct BoltAttempt<'a> {
-    pub(super) consumer: &'a Inner,
-    pub(super) outgoing: &'a Outgoing<'a>,
-    pub(super) entries: &'a [(String, String)],
-    pub(super) timeout: Duration,
+    consumer: &'a Inner,
+    outgoing: &'a Outgoing<'a>,
+    entries: &'a [(String, String)],
+    timeout: Duration,
 }
 
-impl BoltAttempt<'_> {
+impl<'a> BoltAttempt<'a> {
+    pub(super) fn new(
+        consumer: &'a Inner,
+        outgoing: &'a Outgoing<'a>,
+        entries: &'a [(String, String)],
+        timeout: Duration,
+    ) -> Self {
+        Self {
+            consumer,
+            outgoing,
+            entries,
+            timeout,
+        }
+    }
+
     /// Appends the request frame with the ID `id`.
     pub(super) fn write(
         &self,

@@ -408,12 +408,7 @@ impl Inner {
             Transport::Bolt(client) => {
                 let peer = client.peer();
                 record_connection(peer, timings);
-                let attempt = BoltAttempt {
-                    consumer: self,
-                    outgoing: call,
-                    entries,
-                    timeout,
-                };
+                let attempt = BoltAttempt::new(self, call, entries, timeout);
                 let frame = peer
                     .call(timeout, |out, id| attempt.write(out, id, timings))
                     .await?;
@@ -495,12 +490,7 @@ impl Inner {
             Transport::Bolt(client) => {
                 let peer = client.peer();
                 record_connection(peer, timings);
-                let attempt = BoltAttempt {
-                    consumer: self,
-                    outgoing: call,
-                    entries,
-                    timeout,
-                };
+                let attempt = BoltAttempt::new(self, call, entries, timeout);
                 peer.oneway(|out, id| attempt.write(out, id, timings))
                     .map_err(Failure::from)
             }

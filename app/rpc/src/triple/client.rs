@@ -1,6 +1,7 @@
 //! The consumer side of Triple.
 
 use std::borrow::Cow;
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -140,10 +141,11 @@ impl TripleChannel {
         Ok(head)
     }
 
-    fn reader(&self, is_protobuf: bool) -> Reader {
+    fn reader(&self, is_protobuf: bool, is_stream: bool) -> Reader {
         Reader {
             addr: self.link.addr,
             wrapper: (!is_protobuf).then_some(self.variant),
+            is_stream,
             message_bytes_max: self.message_bytes_max,
         }
     }
@@ -166,7 +168,7 @@ impl TripleChannel {
             streams: streams
                 .await
                 .map_err(|_| Failure::closed(addr, &"the client has stopped"))??,
-            reader: self.reader(is_protobuf),
+            reader: self.reader(is_protobuf, true),
             timeout,
             workers: self.workers,
             permit,
@@ -182,7 +184,7 @@ impl Channel for TripleChannel {
     fn call(&self, request: &Request<'_>) -> Result<(usize, CallFuture), Failure> {
         let call = request.call;
         let protobuf = (call.content)(codec::PROTOBUF);
-        let reader = self.reader(protobuf.is_some());
+        let reader = self.reader(protobuf.is_some(), false);
         let message = match protobuf {
             Some(message) => message.map(|message| framed(&message)),
             None => (self
@@ -272,6 +274,7 @@ struct Reader {
     addr: SocketAddr,
     /// `None` for protobuf messages.
     wrapper: Option<Variant>,
+    is_stream: bool,
     message_bytes_max: usize,
 }
 
@@ -318,6 +321,9 @@ impl Reader {
         let is_exception =
             headers::text(&fields, names::EXCEPTION_CODE).is_some_and(|code| code != "0");
         let mut messages = Messages::new(body, Budget::new(self.message_bytes_max));
+        if self.is_stream {
+            messages.body.read_ahead();
+        }
         // A server that gives up in the middle of a message explains that in its status.
         let mut truncated = None;
         loop {
@@ -334,11 +340,9 @@ impl Reader {
             }
         }
         if !fields.contains_key(names::STATUS) {
+            let trailers = poll_fn(|cx| messages.body.poll_trailers(cx)).await;
             fields.extend(
-                messages
-                    .body
-                    .trailers()
-                    .await
+                trailers
                     .map_err(|error| self.failure(&error))?
                     .unwrap_or_default(),
             );

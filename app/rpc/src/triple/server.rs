@@ -244,6 +244,9 @@ async fn handle(head: Parts, mut messages: Messages, writer: Writer, dispatcher:
         reads_exceptions: variant == Variant::Dubbo && !is_grpc_library(&head),
     };
     let is_built_in = entry.is_some() && name.starts_with('$');
+    if info.is_stream {
+        messages.body.read_ahead();
+    }
     if info.is_stream || method.is_none() && !is_built_in {
         (reply.writer, reply.messages) = (Some(writer), Some((messages, dispatcher.limits)));
         return dispatcher.dispatch_content(

@@ -150,7 +150,7 @@ where
     }
 }
 
-/// Returns the request stream. It reads from the connection only when it is polled.
+/// Returns the request stream. The client can send more only as it is polled.
 fn requests<A: Send + 'static>(
     messages: Messages,
     decode: impl Fn(&[u8]) -> Result<A, String> + Send + 'static,

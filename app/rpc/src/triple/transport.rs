@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
+use diwan_http2::Receiver;
 use diwan_triple::{Deframer, FramingError, Status, names};
 use h2::{RecvStream, SendStream};
 use http::{HeaderMap, HeaderValue};
@@ -47,7 +48,7 @@ impl Budget {
 
 /// The incoming messages of a stream.
 pub(super) struct Messages {
-    pub(super) body: RecvStream,
+    pub(super) body: Receiver,
     deframer: Deframer,
     budget: Budget,
     /// The share of the budget that this stream uses.
@@ -59,7 +60,7 @@ pub(super) struct Messages {
 impl Messages {
     pub(super) fn new(body: RecvStream, budget: Budget) -> Self {
         Self {
-            body,
+            body: Receiver::new(body),
             deframer: Deframer::new(budget.message_bytes_max),
             budget,
             charged: 0,
@@ -89,11 +90,10 @@ impl Messages {
             if has_grown && self.budget.used.load(Relaxed) > limit {
                 return Err(ReadError::Memory);
             }
-            let Some(chunk) = self.body.data().await.transpose()? else {
+            let Some(chunk) = poll_fn(|cx| self.body.poll_data(cx)).await.transpose()? else {
                 self.deframer.finish()?;
                 return Ok(None);
             };
-            self.body.flow_control().release_capacity(chunk.len())?;
             self.deframer.push(chunk);
         }
     }

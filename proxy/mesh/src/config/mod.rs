@@ -377,7 +377,7 @@ fn read_registry(root: &Section<'_>, before: Option<&Arc<Registry>>) -> Option<A
             );
             continue;
         };
-        let addresses = config.texts("addresses");
+        let addresses = config.strings("addresses");
         let addresses: Vec<_> = addresses.into_iter().map(str::to_owned).collect();
         if addresses.is_empty() {
             config.error(

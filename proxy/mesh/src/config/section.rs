@@ -240,18 +240,18 @@ impl<'a> Section<'a> {
         }
     }
 
-    pub(crate) fn texts(&self, key: &str) -> Vec<&'a str> {
-        let mut texts = Vec::new();
+    pub(crate) fn strings(&self, key: &str) -> Vec<&'a str> {
+        let mut strings = Vec::new();
         for (index, node) in self.list(key).iter().enumerate() {
             match &node.value {
-                Value::Text(text) => texts.push(text.as_str()),
+                Value::Text(text) => strings.push(text.as_str()),
                 _ => {
                     let text = format!("expected a string, found {}", node.kind());
                     self.say(&format!("{key}[{index}]"), node.line, text, true);
                 }
             }
         }
-        texts
+        strings
     }
 
     pub(crate) fn numbers(&self, key: &str) -> Vec<i64> {
@@ -274,7 +274,7 @@ impl<'a> Section<'a> {
     pub(crate) fn text_lists(&self, key: &str) -> Vec<Vec<&'a str>> {
         let mut lists = Vec::new();
         for (index, node) in self.list(key).iter().enumerate() {
-            let texts = match &node.value {
+            let strings = match &node.value {
                 Value::List(items) => items
                     .iter()
                     .map(|item| match &item.value {
@@ -284,8 +284,8 @@ impl<'a> Section<'a> {
                     .collect::<Option<Vec<_>>>(),
                 _ => None,
             };
-            match texts {
-                Some(texts) => lists.push(texts),
+            match strings {
+                Some(strings) => lists.push(strings),
                 None => self.say(
                     &format!("{key}[{index}]"),
                     node.line,

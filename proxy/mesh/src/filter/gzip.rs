@@ -29,7 +29,7 @@ impl Gzip {
         if level > 9 {
             section.error("gzip_level", "must be between 0 and 9");
         }
-        let mut content_types = section.texts("content_types");
+        let mut content_types = section.strings("content_types");
         if content_types.is_empty() {
             content_types.push("text/html");
         }

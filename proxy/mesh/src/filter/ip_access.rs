@@ -51,7 +51,7 @@ impl IpAccess {
         };
         let rules = section.sections("ips");
         let rules = rules.iter().map(|rule| {
-            let networks = rule.texts("addrs").into_iter().filter_map(|text| {
+            let networks = rule.strings("addrs").into_iter().filter_map(|text| {
                 let network = Network::read(text);
                 if network.is_none() {
                     rule.error(

@@ -52,7 +52,7 @@ impl Context<'_> {
     fn virtual_host(&self, section: &Section<'_>, outer: &[HeaderRules; 2]) -> VirtualHost {
         let name = section.text("name").unwrap_or_default().to_owned();
         let domains: Vec<_> = section
-            .texts("domains")
+            .strings("domains")
             .iter()
             .map(|domain| domain.to_ascii_lowercase())
             .collect();

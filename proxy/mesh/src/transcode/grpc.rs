@@ -36,7 +36,7 @@ impl Gateway {
         let pool = DescriptorPool::decode(&bytes[..])
             .map_err(|error| fail(format!("{error}; {hint}")))
             .ok()?;
-        let names = section.texts("services");
+        let names = section.strings("services");
         for name in names
             .iter()
             .filter(|name| pool.get_service_by_name(name).is_none())

@@ -93,7 +93,7 @@ impl Gateway {
         }
         let forwarded = ["traceparent", "tracestate"]
             .into_iter()
-            .chain(section.texts("forward_headers"));
+            .chain(section.strings("forward_headers"));
         Some(Self {
             protocol,
             types,
@@ -263,7 +263,7 @@ impl JavaMethod {
             }
         };
         let parameter_names: Vec<_> = section
-            .texts("parameters")
+            .strings("parameters")
             .into_iter()
             .map(str::to_owned)
             .collect();

@@ -25,11 +25,11 @@ const MAPPING_BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Durati
 /// Interval at which a mapping is checked. It is lost if the registry loses its data.
 const MAPPING_INTERVAL: Duration = Duration::from_secs(60);
 
-type Place = (String, u16);
+type Address = (String, u16);
 
 /// The application-level entry of each server, by its address.
 #[derive(Default)]
-pub(super) struct Exports(Mutex<BTreeMap<Place, Export>>);
+pub(super) struct Exports(Mutex<BTreeMap<Address, Export>>);
 
 #[derive(Default)]
 struct Export {
@@ -40,22 +40,22 @@ struct Export {
 
 impl Shared {
     /// Changes the services of an instance, and registers it with its new revision.
-    fn export(&self, place: &Place, change: impl FnOnce(&mut BTreeMap<String, ServiceInfo>)) {
+    fn export(&self, address: &Address, change: impl FnOnce(&mut BTreeMap<String, ServiceInfo>)) {
         let mut exports = self
             .exported
             .0
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let export = exports.entry(place.clone()).or_default();
+        let export = exports.entry(address.clone()).or_default();
         change(&mut export.services);
         if export.services.is_empty() {
-            exports.remove(place);
+            exports.remove(address);
             return;
         }
         let (application, protocol, port) = (
             &self.options.application,
             self.options.binding.scheme(),
-            place.1,
+            address.1,
         );
         let revision = format!(
             "{:x}",
@@ -78,7 +78,7 @@ impl Shared {
             ),
         ];
         let instance = Record {
-            host: place.0.clone(),
+            host: address.0.clone(),
             port,
             parameters: parameters
                 .into_iter()
@@ -159,14 +159,14 @@ impl Registrar for DubboRegistry {
         addr: SocketAddr,
     ) -> Result<Box<dyn Listed>, SetupError> {
         let (shared, key) = (&self.0, ServiceKey::parse(service));
-        let place = announcement.place(addr, &shared.store.address())?;
+        let address = announcement.place(addr, &shared.store.address())?;
         let (parameters, protocol) = (
             shared.parameters(key, announcement),
             shared.options.binding.scheme(),
         );
         let mut listed = ListedService {
             shared: shared.clone(),
-            place: place.clone(),
+            address: address.clone(),
             _provider: None,
             export: None,
         };
@@ -178,7 +178,7 @@ impl Registrar for DubboRegistry {
                 ("timestamp", &unix_ms().to_string()),
             ];
             let more = more.map(|(key, value)| (key.to_owned(), value.to_owned()));
-            let (host, port) = place.clone();
+            let (host, port) = address.clone();
             let parameters = parameters.clone().into_iter().chain(more).collect();
             listed._provider = Some(shared.store.register_provider(
                 key,
@@ -195,7 +195,7 @@ impl Registrar for DubboRegistry {
                 group: Some(key.group.to_owned()).filter(|group| !group.is_empty()),
                 version: key.version.map(str::to_owned),
                 protocol: protocol.to_owned(),
-                port: place.1.into(),
+                port: address.1.into(),
                 path: key.interface.to_owned(),
                 params: parameters,
             };
@@ -210,7 +210,9 @@ impl Registrar for DubboRegistry {
                 .map(|version| format!(":{version}"))
                 .unwrap_or_default();
             let name = format!("{group}{}{version}:{protocol}", key.interface);
-            shared.export(&place, |services| drop(services.insert(name.clone(), info)));
+            shared.export(&address, |services| {
+                drop(services.insert(name.clone(), info))
+            });
             let (running, stopped) = oneshot::channel::<()>();
             let (mapper, interface) = (shared.clone(), key.interface.to_owned());
             shared.workers.spawn(0, move || async move {
@@ -227,7 +229,7 @@ impl Registrar for DubboRegistry {
 
 struct ListedService {
     shared: Arc<Shared>,
-    place: Place,
+    address: Address,
     /// The interface-level entry.
     _provider: Option<Guard>,
     /// The name of the service in the metadata, and the handle of the task that keeps its mapping.
@@ -235,8 +237,8 @@ struct ListedService {
 }
 
 impl Listed for ListedService {
-    fn place(&self) -> Place {
-        self.place.clone()
+    fn place(&self) -> Address {
+        self.address.clone()
     }
 
     fn end(self: Box<Self>) -> Pin<Box<dyn Future<Output = bool> + Send>> {
@@ -254,7 +256,7 @@ impl Drop for ListedService {
     fn drop(&mut self) {
         if let Some((name, _)) = &self.export {
             self.shared
-                .export(&self.place, |services| drop(services.remove(name)));
+                .export(&self.address, |services| drop(services.remove(name)));
         }
     }
 }

@@ -73,7 +73,7 @@ impl Shared {
 pub(super) struct Session(Arc<Shared>);
 
 /// An ephemeral node, which is deleted when this value is dropped.
-pub(super) struct Kept(Arc<Shared>, String, u64);
+pub(super) struct EphemeralNode(Arc<Shared>, String, u64);
 
 impl Session {
     pub(super) fn start(ensemble: ZooKeeper, workers: &Workers) -> Self {
@@ -92,13 +92,13 @@ impl Session {
     }
 
     /// Keeps an ephemeral node, replacing an earlier one with the same path.
-    pub(super) fn keep(&self, path: String, data: Vec<u8>) -> Kept {
+    pub(super) fn keep(&self, path: String, data: Vec<u8>) -> EphemeralNode {
         let id = diwan_random::random();
         self.0.change(|state| {
             state.agenda.insert(Work::Write(path.clone()));
             state.nodes.insert(path.clone(), (id, data));
         });
-        Kept(self.0.clone(), path, id)
+        EphemeralNode(self.0.clone(), path, id)
     }
 
     /// Sends a request, after all pending changes of ephemeral nodes. It needs a runtime.
@@ -122,7 +122,7 @@ impl Drop for Session {
     }
 }
 
-impl Drop for Kept {
+impl Drop for EphemeralNode {
     fn drop(&mut self) {
         self.0.change(|state| {
             if state

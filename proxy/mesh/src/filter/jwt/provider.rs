@@ -75,7 +75,7 @@ impl Provider {
     pub(super) fn read(name: &str, section: &Section<'_>, clusters: &Clusters) -> Option<Self> {
         let strings = |key| {
             section
-                .texts(section.key(key))
+                .strings(section.key(key))
                 .into_iter()
                 .map(str::to_owned)
         };

@@ -47,7 +47,7 @@ impl Requirement {
                 &inner,
                 Some(
                     inner
-                        .texts("audiences")
+                        .strings("audiences")
                         .into_iter()
                         .map(str::to_owned)
                         .collect(),

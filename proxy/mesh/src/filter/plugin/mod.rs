@@ -59,7 +59,7 @@ impl Plugin {
     pub(super) fn read(section: &Section<'_>, log_base: &str) -> Option<Self> {
         let command = section.required("command")?.to_owned();
         let args = section
-            .texts("args")
+            .strings("args")
             .into_iter()
             .map(str::to_owned)
             .collect();

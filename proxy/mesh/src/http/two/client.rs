@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use bytes::Bytes;
+use diwan_http2::Receiver;
 use h2::Reason;
 use h2::client::{Builder, SendRequest};
 use h2::ext::Protocol;
@@ -21,7 +22,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::WEBSOCKET;
-use super::stream::{Incoming, append_fields, failure_of, headers_for, send_body, to_map};
+use super::stream::{
+    Incoming, SMALL_FRAME_BYTES_MAX, append_fields, failure_of, headers_for, send_body, to_map,
+};
 use crate::cluster::{Cluster, Host};
 use crate::failure::{Cause, Failure};
 use crate::http::message::has_body;
@@ -206,7 +209,7 @@ impl Slot {
         {
             let source = ResponseBody {
                 incoming: Incoming {
-                    stream,
+                    stream: Receiver::new(stream),
                     cause: Cause::Lost,
                 },
                 upload,
@@ -317,6 +320,7 @@ async fn add_connection(
             .initial_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
+            .data_frame_budget(SMALL_FRAME_BYTES_MAX)
             .enable_push(false)
             .initial_max_send_streams(0)
             .handshake::<_, Bytes>(socket);

@@ -7,6 +7,7 @@ use std::task::Poll;
 
 use base64::Engine as _;
 use bytes::Bytes;
+use diwan_http2::Receiver;
 use diwan_net::{CloseReason, Instruction, Socket};
 use diwan_random::random;
 use h2::ext::Protocol;
@@ -17,7 +18,9 @@ use hyper::{Method, StatusCode};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::WEBSOCKET;
-use super::stream::{Incoming, append_fields, headers_for, send_body, to_map};
+use super::stream::{
+    Incoming, SMALL_FRAME_BYTES_MAX, append_fields, headers_for, send_body, to_map,
+};
 use crate::config::HttpVersion;
 use crate::failure::Cause;
 use crate::http::exchange::{Caller, Exchange};
@@ -28,9 +31,6 @@ const STREAMS_MAX: u32 = 1000;
 /// Maximum unforwarded data of one request and of all requests of a connection, in bytes.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 24 << 20;
-/// Maximum memory overhead of a connection's buffered small frames, in bytes. It allows one stream to
-/// fill its window with the smallest gRPC messages.
-const SMALL_FRAME_BYTES_MAX: usize = 64 << 20;
 
 pub(in crate::http) async fn serve(caller: Rc<Caller>, socket: Socket) -> CloseReason {
     let idle_timeout = caller.listener.idle_timeout;
@@ -155,7 +155,7 @@ async fn exchange(
     let (method, is_websocket) = (head.method.clone(), head.is_websocket);
     let mut body = Body::streaming(
         Incoming {
-            stream,
+            stream: Receiver::new(stream),
             cause: Cause::Cancelled,
         },
         head.headers.number("content-length"),

@@ -4,7 +4,8 @@ use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use h2::{Reason, RecvStream, SendStream};
+use diwan_http2::Receiver;
+use h2::{Reason, SendStream};
 use hyper::header::{COOKIE, HeaderMap, HeaderName, HeaderValue};
 
 use crate::failure::{Cause, Failure};
@@ -12,6 +13,10 @@ use crate::headers::Headers;
 use crate::http::message::is_hop_by_hop;
 use crate::http::upload::SendError;
 use crate::http::{Chunk, Next, Source};
+
+/// Maximum memory overhead of the small frames that `h2` holds for a connection, in bytes. It covers the
+/// frames that arrive in one burst, before their streams have read ahead.
+pub(super) const SMALL_FRAME_BYTES_MAX: usize = 64 << 20;
 
 /// Appends received fields. Cookies are joined, as HTTP/1 and the routes need (RFC 9113, 8.2.3).
 pub(super) fn append_fields(headers: &mut Headers, map: &HeaderMap) {
@@ -57,7 +62,7 @@ pub(super) fn to_map(headers: &Headers, length: Option<u64>, skipped: &[&str]) -
 
 /// A body that arrives on a stream.
 pub(super) struct Incoming {
-    pub(super) stream: RecvStream,
+    pub(super) stream: Receiver,
     /// The cause to report if the stream breaks.
     pub(super) cause: Cause,
 }
@@ -80,8 +85,8 @@ impl Source for Incoming {
         let cause = self.cause;
         if let Some(data) = ready!(self.stream.poll_data(cx)) {
             let data = data.map_err(|error| failure_of(&error, cause))?;
-            // An error means that the stream is closed, which the next poll reports.
-            let _ = self.stream.flow_control().release_capacity(data.len());
+            // The other side may stall on this chunk.
+            self.stream.read_ahead();
             return Poll::Ready(Ok(Some(Chunk::Data(data))));
         }
         let trailers =
