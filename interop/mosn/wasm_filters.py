@@ -100,8 +100,10 @@ def probe():
     expect("Bolt headers", (status, b"x-filter\0\0\0\3one" in headers, b"x-filtered" in headers), (0, True, True))
     expect("a trap on Bolt", bolt(proxy.port, {b"x-probe": b"panic"})[0], 3)
 
+    # A missing key has no version, so the ABI cannot make its first write conditional.
+    expect("a new shared key", run("count")[2], "1")
     with ThreadPoolExecutor(24) as threads:
-        expect("shared data", sorted(int(text) for _, _, text in threads.map(run, ["count"] * 100)), list(range(1, 101)))
+        expect("shared data", sorted(int(text) for _, _, text in threads.map(run, ["count"] * 99)), list(range(2, 101)))
         held = [threads.submit(run, "buffer", "/held", f"body {number}") for number in range(16)]
         assert all(arrived.acquire(timeout=60) for _ in held)
         faults = ["panic", "loop", "inject", "panic-later", "allocate"]
