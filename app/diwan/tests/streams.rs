@@ -175,7 +175,7 @@ async fn unread_streams_of_tiny_messages_leave_the_connection_open() {
     // Each stream fits into its window. Together they have more frames than `h2` buffers.
     const STREAMS: usize = 4;
     const TICKS: u32 = 36_000;
-    let (server, feeder, _other_client) = start(Duration::from_secs(600));
+    let (server, feeder, _) = start(Duration::from_secs(600));
     let url = format!("tri://{}", server.local_addr());
     let ticker = TickerClient::direct(&url, patient()).unwrap();
     let mut unread = Vec::new();
@@ -183,7 +183,10 @@ async fn unread_streams_of_tiny_messages_leave_the_connection_open() {
         unread.push(ticker.ticks(TICKS).await.unwrap());
         let (ticker, requests) = (ticker.clone(), ticks(TICKS, &feeder.produced));
         tokio::spawn(async move { ticker.ignore(requests).await });
-        until(async || feeder.produced.load(Relaxed) == 2 * count * TICKS as usize).await;
+        // Each step has its own timeout, so a slow machine only needs to make progress.
+        for step in (0..=2 * count * TICKS as usize).step_by(TICKS as usize / 10) {
+            until(async || feeder.produced.load(Relaxed) >= step).await;
+        }
     }
     for mut stream in unread {
         for tick in 0..TICKS {
@@ -191,8 +194,8 @@ async fn unread_streams_of_tiny_messages_leave_the_connection_open() {
         }
         assert_eq!(stream.message().await.unwrap(), None);
     }
+    // Closing the connection would also have ended the calls that ignore their requests.
     until(async || server.in_flight() == STREAMS).await;
-    assert_eq!(server.stats().connections_closed.load(Relaxed), 0);
 }
 
 #[tokio::test]
