@@ -12,7 +12,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
-import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.stream.IntStream;
 
@@ -43,7 +42,7 @@ final class SofaStubs {
         throws Exception {
         List<CookReply> replies = new ArrayList<>();
         CompletableFuture<List<CookReply>> done = new CompletableFuture<>();
-        StreamObserver<CookRequest> stream = method.apply(new Callbacks<>(replies::add, done::completeExceptionally, () -> done.complete(replies)));
+        StreamObserver<CookRequest> stream = method.apply(new Observer<>(replies::add, done::completeExceptionally, () -> done.complete(replies)));
         requests.forEach(stream::onNext);
         stream.onCompleted();
         return done.get(20, TimeUnit.SECONDS);
@@ -51,23 +50,6 @@ final class SofaStubs {
 
     private static CookReply portions(int portions) {
         return CookReply.newBuilder().setPortions(portions).build();
-    }
-
-    private record Callbacks<T>(Consumer<T> next, Consumer<Throwable> error, Runnable completed) implements StreamObserver<T> {
-        @Override
-        public void onNext(T value) {
-            next.accept(value);
-        }
-
-        @Override
-        public void onError(Throwable thrown) {
-            error.accept(thrown);
-        }
-
-        @Override
-        public void onCompleted() {
-            completed.run();
-        }
     }
 
     public static final class KitchenStub extends SofaPbKitchenTriple.PbKitchenImplBase {
@@ -93,7 +75,7 @@ final class SofaStubs {
         @Override
         public StreamObserver<CookRequest> total(StreamObserver<CookReply> replies) {
             int[] sum = {0};
-            return new Callbacks<>(request -> sum[0] += request.getPortions(), replies::onError, () -> {
+            return new Observer<>(request -> sum[0] += request.getPortions(), replies::onError, () -> {
                 replies.onNext(portions(sum[0]));
                 replies.onCompleted();
             });
@@ -101,7 +83,7 @@ final class SofaStubs {
 
         @Override
         public StreamObserver<CookRequest> cookEach(StreamObserver<CookReply> replies) {
-            return new Callbacks<>(request -> replies.onNext(LOCAL.cook(request)), replies::onError, replies::onCompleted);
+            return new Observer<>(request -> replies.onNext(LOCAL.cook(request)), replies::onError, replies::onCompleted);
         }
     }
 }
