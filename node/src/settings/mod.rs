@@ -2,6 +2,7 @@
 
 pub mod help;
 mod host;
+pub(crate) mod shared;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -21,6 +22,7 @@ use crate::transport::{self, NodePorts, Transport};
 use crate::{ROLES, console_port, environment};
 use diwan_role::settings::{ConfigError, Keys, malformed, within};
 use diwan_role::{Role, RoleDescriptor, section};
+use shared::SharedSettings;
 
 /// Settings from the command line. They take precedence over the file and the environment.
 #[derive(Debug, Default)]
@@ -51,6 +53,7 @@ pub(crate) struct Settings {
     pub(crate) given: BTreeSet<String>,
     /// The configured values, plus the addresses derived from `--host`.
     pub(crate) table: Table,
+    pub(crate) shared: SharedSettings,
     /// Ports that stay on loopback because they have no authentication, each with the setting that
     /// it lacks.
     pub(crate) kept_local: Vec<(String, String)>,
@@ -532,6 +535,7 @@ impl Settings {
             probe,
         };
         let on = roles.iter().filter(|(_, config)| config.is_some());
+        let shared = SharedSettings::collect(&table, on.clone().map(|(role, _)| *role));
         let on: Vec<&str> = on.map(|(role, _)| role.name).collect();
         let transport = Transport::new(&file.security, &table, &own_ports, &on)?;
         Ok(Self {
@@ -539,6 +543,7 @@ impl Settings {
             implied,
             given,
             table,
+            shared,
             kept_local,
             off_by_engine,
             jraft,

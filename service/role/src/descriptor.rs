@@ -25,6 +25,9 @@ pub struct RoleDescriptor {
     pub read: ReadSettings,
     /// Keys whose values are never printed.
     pub secrets: &'static [&'static str],
+    /// Keys that must have the same value on all members: retention, logins and names. For a key
+    /// that ends in `_file`, the content of the file is compared.
+    pub shared: &'static [&'static str],
     /// The defaults that `security.strict` changes.
     pub strict_defaults: &'static [(&'static str, bool)],
     /// Keys that make the role accept the users of the `config` log.
@@ -66,6 +69,7 @@ impl RoleDescriptor {
             keys,
             read,
             secrets: &[],
+            shared: &[],
             strict_defaults: &[],
             shared_logins: &[],
             own_logins: &[],

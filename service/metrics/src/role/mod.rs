@@ -51,6 +51,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     logs: &[rules::LOG],
     admin_body_bytes_max: rules::BODY_BYTES_MAX,
     routes: ROUTES,
+    shared: &["login", "write_token_file"],
     ..RoleDescriptor::new("metrics", Config::KEYS, read)
 };
 

@@ -49,6 +49,21 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     after_restore: Some(|_| Broker::encode(&[Command::Restored])),
     admin_body_bytes_max: crate::api::ADMIN_BODY_BYTES_MAX,
     routes: ROUTES,
+    shared: &[
+        "keep_hours",
+        "drop_unconsumed",
+        "keep_unread",
+        "disk_percent",
+        "tier",
+        "login",
+        "users_file",
+        "cluster",
+        "broker_name",
+        "logs",
+        "delay_levels",
+        "transaction_check_after_ms",
+        "transaction_check_every_ms",
+    ],
     ..RoleDescriptor::new("mq", Config::KEYS, read)
 };
 

@@ -70,6 +70,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     ],
     body_rules,
     routes: ROUTES,
+    shared: &["login", "write_token_file"],
     ..RoleDescriptor::new("observe", Config::KEYS, read)
 };
 

@@ -52,6 +52,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     is_audited,
     admin_body_bytes_max: api::COMMAND_BYTES_MAX,
     routes: ROUTES,
+    shared: &["rules_namespace", "rules_group"],
     ..RoleDescriptor::new("quota", Config::KEYS, read)
 };
 

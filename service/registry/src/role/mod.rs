@@ -51,6 +51,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     ],
     is_audited,
     routes: ROUTES,
+    shared: &["access_keys_file"],
     ..RoleDescriptor::new("registry", Registry::KEYS, read)
 };
 

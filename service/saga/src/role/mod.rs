@@ -69,6 +69,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     is_audited,
     admin_body_bytes_max: crate::lang::MACHINE_BYTES_MAX,
     routes: ROUTES,
+    shared: &["logs", "login", "users_file"],
     ..RoleDescriptor::new("saga", Saga::KEYS, read)
 };
 

@@ -71,6 +71,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     is_audited,
     admin_body_bytes_max: api::ADMIN_BODY_BYTES_MAX,
     routes: ROUTES,
+    shared: &["login", "access_token", "token_manages_jobs"],
     ..RoleDescriptor::new("job", Config::KEYS, read)
 };
 

@@ -59,6 +59,14 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     after_restore: Some(|wall_ms| Coordinator::encode(&[state::Kind::Restored(wall_ms).into()])),
     is_audited,
     routes: ROUTES,
+    shared: &[
+        "login",
+        "users_file",
+        "registry_service",
+        "registry_group",
+        "registry_namespace",
+        "registry_cluster",
+    ],
     ..RoleDescriptor::new("tx", Tx::KEYS, read)
 };
 
