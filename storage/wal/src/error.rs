@@ -10,10 +10,9 @@ pub enum Error {
     /// Durable data is corrupt or missing. The log cannot be opened, or an entry cannot be read.
     #[error(
         "{file} (segment {segment} of the log), byte {offset}: {what}. Acknowledged data is \
-         corrupt, so this node must not continue with it. Move the whole directory away, \
-         remove the node from its groups, and add it again with an empty directory and a new \
-         name (ip:port:idx), because its votes are lost. Alternatively, restore the whole \
-         directory from a copy of the stopped node"
+         corrupt, so this node must not continue with it. Remove the node with \
+         `diwan cluster remove`, move its data directory away, start it with --join, and add it \
+         with `diwan cluster add`. It can keep its name. If it is the only member, restore a backup"
     )]
     Corrupt {
         /// Name of the file.

@@ -24,6 +24,7 @@ mod recovery;
 mod scan;
 mod stats;
 mod validate;
+mod verify;
 mod wal;
 
 pub use batch::Batch;
@@ -36,4 +37,5 @@ pub use os::{OsDirectory, OsFile};
 pub use reader::Reader;
 pub use recovery::{RecoveredGroup, Recovery, TornTail};
 pub use stats::Stats;
+pub use verify::newest_segment;
 pub use wal::{Options, Wal};

@@ -14,7 +14,7 @@ use crate::wal::Shared;
 
 /// Handle for reading entries. Clones are cheap and may be used from any thread.
 pub struct Reader<F> {
-    shared: Arc<Shared<F>>,
+    pub(crate) shared: Arc<Shared<F>>,
 }
 
 impl<F> Clone for Reader<F> {

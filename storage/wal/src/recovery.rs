@@ -96,7 +96,7 @@ impl Chain {
         }
     }
 
-    fn is_followed_by(&self, header: &BatchHeader) -> bool {
+    pub(crate) fn is_followed_by(&self, header: &BatchHeader) -> bool {
         header.previous == self.checksum
             && self.number.checked_add(1) == Some(header.number)
             && header.epoch >= self.epoch

@@ -1,7 +1,7 @@
 //! Opening, writing and syncing the log.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::batch::Batch;
 use crate::directory::{Directory, File};
@@ -43,6 +43,8 @@ impl Default for Options {
 pub(crate) struct Shared<F> {
     index: RwLock<Index<F>>,
     pub failed: AtomicBool,
+    /// Position up to which the log is durable.
+    pub durable: Mutex<Position>,
 }
 
 impl<F> Shared<F> {
@@ -180,6 +182,7 @@ impl<D: Directory> Wal<D> {
             shared: Arc::new(Shared {
                 index: RwLock::new(found.index),
                 failed: AtomicBool::new(false),
+                durable: Mutex::default(),
             }),
             unsynced: Vec::new(),
             failure: None,
@@ -245,6 +248,11 @@ impl<D: Directory> Wal<D> {
             }
         }
         self.mark = self.end();
+        *self
+            .shared
+            .durable
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = self.mark;
         self.durable_head = self.chain.head;
         self.counts.syncs += 1;
         Ok(self.mark)

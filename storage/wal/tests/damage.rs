@@ -251,10 +251,9 @@ fn corruption_names_the_place_and_says_what_to_do() {
         format!(
             "{name} (segment 1 of the log), byte {}: no valid batch, although the log was \
              synced up to 1:{}. Acknowledged data is corrupt, so this node must not continue \
-             with it. Move the whole directory away, remove the node from its groups, and add \
-             it again with an empty directory and a new name (ip:port:idx), because its \
-             votes are lost. Alternatively, restore the whole directory from a copy of the \
-             stopped node",
+             with it. Remove the node with `diwan cluster remove`, move its data directory away, \
+             start it with --join, and add it with `diwan cluster add`. It can keep its name. If \
+             it is the only member, restore a backup",
             place.offset,
             place.offset + 4096
         )
@@ -420,4 +419,36 @@ fn a_misdirected_write_is_found() {
         refused >= 45 && reads_refused >= 45,
         "{refused} {reads_refused}"
     );
+}
+
+#[test]
+fn an_open_log_finds_corruption_in_each_of_its_files() {
+    let disk = SimDisk::new(1);
+    let (mut wal, _) = open(&disk).unwrap();
+    let mut batch_ends = Vec::new();
+    for index in 1.. {
+        wal.write(&mut append(index, 10)).unwrap();
+        batch_ends.push(wal.sync().unwrap());
+        if wal.end().segment == 3 {
+            break;
+        }
+    }
+    let reader = wal.reader();
+
+    for (segment, file) in reader.segment_files() {
+        for end in batch_ends.iter().filter(|end| end.segment == segment) {
+            // The bytes are in the header, the record and the padding of a batch.
+            for byte in [10, 105, 4_000] {
+                let offset = u64::from(end.offset) - 4_096 + byte;
+                reader.verify_segment(segment, drop).unwrap();
+
+                disk.corrupt(&file, offset, 1);
+                assert!(
+                    reader.verify_segment(segment, drop).is_err(),
+                    "{file}, byte {offset}"
+                );
+                disk.corrupt(&file, offset, 1);
+            }
+        }
+    }
 }
