@@ -176,7 +176,9 @@ impl Audit {
             let Ok(file) = File::open(self.directory.join(name)) else {
                 continue;
             };
-            let lines = BufReader::new(file).lines().map_while(Result::ok);
+            // A corrupt line must not hide the later ones.
+            let lines = BufReader::new(file).split(b'\n').map_while(Result::ok);
+            let lines = lines.map(|line| String::from_utf8_lossy(&line).into_owned());
             // The last line may be incomplete.
             let lines = lines.filter(|line| query.matches(line));
             let entries = lines.filter_map(|line| serde_json::from_str(&line).ok());

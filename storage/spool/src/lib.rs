@@ -7,7 +7,9 @@ mod endpoint;
 mod forwarder;
 mod queue;
 mod record;
+mod tracking;
 
 pub use endpoint::Endpoint;
 pub use forwarder::{Forwarder, Protocol, Status};
-pub use record::{RecordReader, RecordWriter, sync_parent};
+pub use record::{RecordReader, RecordWriter, is_damage, sync_parent};
+pub use tracking::{record_losses, remove_tracked, set_aside, track_files};

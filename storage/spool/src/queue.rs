@@ -7,7 +7,8 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::{fs, io};
 
-use crate::{RecordReader, RecordWriter};
+use crate::tracking::remove_if_present;
+use crate::{RecordReader, RecordWriter, is_damage};
 
 /// Maximum size at which a new file is started.
 const FILE_BYTES: u64 = 8 << 20;
@@ -104,26 +105,49 @@ impl Queue {
     }
 
     fn delete_oldest(&mut self) -> io::Result<()> {
-        match self.files.pop_front() {
-            Some((number, _)) => fs::remove_file(self.path(number)),
-            None => Ok(()),
+        let Some((number, _)) = self.files.pop_front() else {
+            return Ok(());
+        };
+        remove_if_present(&self.path(number))
+    }
+
+    /// Returns the first undelivered records of a file, and the offset after them.
+    fn read_records(&self, number: u64, bytes_max: usize) -> io::Result<(Vec<Vec<u8>>, u64)> {
+        let path = self.path(number);
+        let mut reader = RecordReader::open(&path, self.start_of(number))?;
+
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        let mut end = 0;
+        while let Some(record) = reader.next_record()? {
+            bytes += record.len();
+            if bytes > bytes_max && !records.is_empty() {
+                break;
+            }
+            records.push(record);
+            end = reader.position();
         }
+
+        if reader.corrupt() > 0 {
+            tracing::error!(path = %path.display(), "skipped corrupt records in a buffer file");
+        }
+        Ok((records, end))
     }
 
     /// Returns the oldest records and the position after them. They stay within `bytes_max`, unless
     /// the first one alone is larger.
     pub(crate) fn peek(&mut self, bytes_max: usize) -> io::Result<(Vec<Vec<u8>>, Position)> {
         while let Some(&(number, _)) = self.files.front() {
-            let mut reader = RecordReader::open(&self.path(number), self.start_of(number))?;
-            let (mut records, mut bytes, mut end) = (Vec::new(), 0, 0);
-            while let Some(record) = reader.next_record()? {
-                bytes += record.len();
-                if bytes > bytes_max && !records.is_empty() {
-                    break;
+            let (records, end) = match self.read_records(number, bytes_max) {
+                Err(error) if is_damage(&error) => {
+                    tracing::error!(path = %self.path(number).display(), %error, "the records of a buffer file are lost");
+                    if self.files.len() == 1 {
+                        self.writer = None;
+                    }
+                    (Vec::new(), 0)
                 }
-                records.push(record);
-                end = reader.position();
-            }
+                read => read?,
+            };
             if !records.is_empty() {
                 return Ok((records, (number, end)));
             } else if self.files.len() == 1 && self.writer.is_some() {
@@ -142,5 +166,22 @@ impl Queue {
             self.directory.join(POSITION_FILE),
             format!("{} {}", end.0, end.1),
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_file_does_not_block_later_records() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut queue = Queue::open(directory.path().to_owned(), 1 << 20).unwrap();
+        queue.push(b"lost").unwrap();
+        fs::remove_file(queue.path(1)).unwrap();
+        assert!(queue.peek(100).unwrap().0.is_empty());
+
+        queue.push(b"later").unwrap();
+        assert_eq!(queue.peek(100).unwrap().0, [b"later"]);
     }
 }

@@ -7,6 +7,16 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 const HEADER_BYTES: usize = 12;
+/// The error number of an unreadable sector.
+const EIO: i32 = 5;
+
+/// Returns whether a read has failed because the file is missing, corrupt or on a bad sector.
+pub fn is_damage(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+
+    matches!(error.kind(), InvalidData | NotFound | UnexpectedEof)
+        || error.raw_os_error() == Some(EIO)
+}
 
 /// Makes the directory entry of `path` durable.
 ///

@@ -39,6 +39,7 @@ pub(crate) struct Listing {
 pub(crate) fn list(directory: &Path) -> io::Result<Listing> {
     fs::create_dir_all(directory)?;
     diwan_spool::sync_parent(directory)?;
+    diwan_spool::record_losses(directory);
     let (mut listing, mut blocks) = (Listing::default(), Vec::new());
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
@@ -53,9 +54,8 @@ pub(crate) fn list(directory: &Path) -> io::Result<Listing> {
             "tmp" => fs::remove_file(&path)?,
             "wal" => listing.logs.push(last),
             "block" => match Block::open(&path, first..=last) {
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    tracing::error!(path = %path.display(), "the samples of a corrupt block are lost; it is renamed to .corrupt and can be deleted");
-                    fs::rename(&path, path.with_extension("corrupt"))?;
+                Err(error) if diwan_spool::is_damage(&error) => {
+                    diwan_spool::set_aside(&path)?;
                     listing.corrupt += 1;
                 }
                 block => blocks.push(block?),
@@ -68,14 +68,14 @@ pub(crate) fn list(directory: &Path) -> io::Result<Listing> {
     for block in blocks {
         match listing.blocks.last() {
             Some(merged) if merged.heads.contains(block.heads.end()) => {
-                fs::remove_file(&block.path)?
+                diwan_spool::remove_tracked(&block.path)?
             }
             _ => listing.blocks.push(Arc::new(block)),
         }
     }
     let is_in_block = |head: &mut u64| listing.blocks.iter().any(|it| it.heads.contains(head));
     for head in listing.logs.extract_if(.., is_in_block) {
-        fs::remove_file(wal_path(directory, head))?;
+        diwan_spool::remove_tracked(&wal_path(directory, head))?;
     }
     listing.logs.sort_unstable();
     Ok(listing)

@@ -1,10 +1,10 @@
 //! The background work: turning full heads into blocks, merging blocks and deleting old ones.
 
+use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::Receiver;
-use std::{fs, io};
 
 use crate::block::Block;
 use crate::block_writer::BlockWriter;
@@ -85,7 +85,7 @@ impl Shared {
             parts.full_heads.remove(0);
             parts.blocks.extend(block);
             drop(parts);
-            fs::remove_file(wal_path(&self.options.directory, number))?;
+            diwan_spool::remove_tracked(&wal_path(&self.options.directory, number))?;
         }
     }
 
@@ -106,7 +106,7 @@ impl Shared {
             .fetch_add(expired.len() as u64, Relaxed);
         expired
             .iter()
-            .try_for_each(|block| fs::remove_file(&block.path))
+            .try_for_each(|block| diwan_spool::remove_tracked(&block.path))
     }
 
     fn merge(&self) -> io::Result<()> {
@@ -155,6 +155,6 @@ impl Shared {
         drop(parts);
         blocks
             .iter()
-            .try_for_each(|block| fs::remove_file(&block.path))
+            .try_for_each(|block| diwan_spool::remove_tracked(&block.path))
     }
 }

@@ -153,7 +153,14 @@ impl Store {
         let mut last_log = None;
         for number in listing.logs {
             let (head, path) = (SharedHead::default(), wal_path(&options.directory, number));
-            let (log, lost) = wal::replay(&path, &mut head.write())?;
+            let (log, lost) = match wal::replay(&path, &mut head.write()) {
+                Err(error) if diwan_spool::is_damage(&error) => {
+                    diwan_spool::set_aside(&path)?;
+                    corrupt += 1;
+                    continue;
+                }
+                replayed => replayed?,
+            };
             if lost > 0 {
                 tracing::error!(path = %path.display(), lost, "the samples of corrupt log records are lost");
             }

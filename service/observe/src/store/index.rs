@@ -122,6 +122,7 @@ impl Index {
         let mut index = Self::default();
         for (number, path) in segment::list(directory)? {
             index.last_number = number;
+            let damaged_before = counters.damaged.load(Relaxed);
             let (segment, blocks) = match segment::open(number, path.clone(), counters) {
                 Ok(opened) => opened,
                 Err(error) => {
@@ -130,9 +131,11 @@ impl Index {
                     continue;
                 }
             };
-            if blocks.is_empty() {
-                // The segment holds no acknowledged span, or none of its blocks is readable.
-                std::fs::remove_file(&segment.path)?;
+            if blocks.is_empty() && counters.damaged.load(Relaxed) > damaged_before {
+                diwan_spool::set_aside(&segment.path)?;
+            } else if blocks.is_empty() {
+                // The segment holds no acknowledged span.
+                diwan_spool::remove_tracked(&segment.path)?;
             }
             for block in blocks {
                 index.add(&segment, block);

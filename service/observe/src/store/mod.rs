@@ -127,6 +127,7 @@ impl Store {
     /// spawned.
     pub fn open(directory: PathBuf, retention: Retention) -> io::Result<Self> {
         std::fs::create_dir_all(&directory)?;
+        diwan_spool::record_losses(&directory);
         let counters = Counters::default();
         let index = Index::open(&directory, &counters)?;
         let shared = Arc::new(Shared {

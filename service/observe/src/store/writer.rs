@@ -121,7 +121,7 @@ impl Writer {
             // Discard the partial write, which was never acknowledged. The next write starts a new
             // segment.
             let _ = match offset {
-                0 => std::fs::remove_file(&segment.path),
+                0 => diwan_spool::remove_tracked(&segment.path),
                 _ => file.set_len(offset),
             };
             return Err(error);
@@ -267,7 +267,7 @@ impl Writer {
             {
                 self.active = None;
             }
-            if let Err(error) = std::fs::remove_file(&place.segment.path) {
+            if let Err(error) = diwan_spool::remove_tracked(&place.segment.path) {
                 tracing::warn!(segment = %place.segment.path.display(), %error, "cannot delete an expired span segment");
             }
         }
