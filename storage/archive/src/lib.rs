@@ -9,10 +9,14 @@
 //! The archive never blocks the state machine. Records that arrive faster than they can be written,
 //! or while the disk fails, are dropped and counted. Each node has its own archive, which contains
 //! the items that finished while that node applied the log.
+//!
+//! A corrupt or missing file is replaced with an empty one. [`Archive::damaged_file`] reports that
+//! until the caller has [merged](Archive::merge) the records of other nodes.
 
+mod file;
 mod store;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -128,11 +132,11 @@ impl Archive {
         })
     }
 
-    /// Opens the file immediately.
+    /// Opens and verifies the file immediately.
     ///
     /// # Errors
     ///
-    /// Fails if the file is not an archive, is in use or is not writable.
+    /// Fails if the file is in use or is not writable.
     pub fn open(&self) -> Result<(), ArchiveError> {
         self.counts.entries.store(self.store.len()?, Relaxed);
         Ok(())
@@ -229,6 +233,64 @@ impl Archive {
     ) -> Result<(), E> {
         self.until_written(false);
         self.store.read_through(last, each)
+    }
+
+    /// Returns the records after the position `after` and up to log index `last`, oldest first. The
+    /// list ends with the record that reaches `bytes_max`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database cannot be read.
+    pub fn read_after(
+        &self,
+        after: Option<Position>,
+        last: u64,
+        bytes_max: usize,
+    ) -> Result<Vec<Record>, ArchiveError> {
+        self.until_written(false);
+        self.store.read_after(after, last, bytes_max)
+    }
+
+    /// Durably adds records from another node's archive. They may be older than the stored ones.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database cannot be written.
+    pub fn merge(&self, records: &[Record]) -> Result<(), ArchiveError> {
+        self.store.merge(records)?;
+        self.open()
+    }
+
+    /// Verifies all checksums of the file, and replaces a damaged file with an empty one. Readers
+    /// and the writer wait meanwhile. A file that a backup is reading is not verified.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file can be neither read nor replaced.
+    pub fn verify(&self) -> Result<(), ArchiveError> {
+        self.store.verify()?;
+        self.open()
+    }
+
+    /// Returns the path of the archive's file.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        self.store.path()
+    }
+
+    /// Returns the file that was set aside, if the archive lacks records because of damage.
+    #[must_use]
+    pub fn damaged_file(&self) -> Option<PathBuf> {
+        Some(file::damaged_path(self.path())).filter(|path| path.exists())
+    }
+
+    /// Records that the content of the [damaged file](Self::damaged_file) has been recovered.
+    ///
+    /// # Errors
+    ///
+    /// Fails if that file cannot be renamed.
+    pub fn mark_repaired(&self) -> std::io::Result<()> {
+        file::mark_repaired(self.path())
     }
 
     /// Returns the archive's counters.

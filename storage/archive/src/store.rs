@@ -1,12 +1,15 @@
 //! The archive file: a redb database with one table keyed by log position and one keyed by ID.
 
-use std::path::PathBuf;
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError, RwLock};
 
 use redb::{
     Database, Durability, ReadableDatabase, ReadableTable, ReadableTableMetadata, TableDefinition,
+    WriteTransaction,
 };
 
+use crate::file::{self, catch_panic};
 use crate::{Entry, Retention};
 
 /// Position in the log at which an item finished.
@@ -108,11 +111,8 @@ impl Store {
         if database.is_some() {
             return Ok(());
         }
-        if let Some(folder) = self.path.parent() {
-            self.store_error(std::fs::create_dir_all(folder))?;
-        }
-        let opened = self.store_error(Database::create(&self.path))?;
-        let transaction = self.store_error(opened.begin_write())?;
+        let opened = self.store_error(file::open(&self.path))?;
+        let transaction = self.begin_write(&opened)?;
         let last = {
             let entries = self.store_error(transaction.open_table(ENTRIES))?;
             self.store_error(transaction.open_table(IDS))?;
@@ -128,13 +128,126 @@ impl Store {
         Ok(())
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    fn begin_write(&self, database: &Database) -> Result<WriteTransaction> {
+        let mut transaction = self.store_error(database.begin_write())?;
+        // Otherwise redb treats a corrupt last commit as a torn one, and silently rolls it back.
+        transaction.set_two_phase_commit(true);
+        Ok(transaction)
+    }
+
+    /// Runs an operation. A failure closes the database, because redb rejects all operations after
+    /// an I/O error, and because the next opening verifies the file.
     fn with<T>(&self, act: impl FnOnce(&Database) -> Result<T>) -> Result<T> {
-        self.open()?;
-        match &*self.database.read().unwrap_or_else(PoisonError::into_inner) {
-            Some(database) => act(database),
-            // A concurrent write failed and closed the database again.
-            None => self.store_error(Err(redb::Error::PreviousIo)),
+        let attempt = catch_panic(|| {
+            self.open()?;
+            match &*self.database.read().unwrap_or_else(PoisonError::into_inner) {
+                Some(database) => act(database),
+                // A concurrent operation failed and closed the database again.
+                None => self.store_error(Err(redb::Error::PreviousIo)),
+            }
+        });
+
+        let result = self.store_error(attempt).flatten();
+        if result.is_err() {
+            close(
+                &mut self
+                    .database
+                    .write()
+                    .unwrap_or_else(PoisonError::into_inner),
+            );
         }
+        result
+    }
+
+    /// Verifies an open database, and closes it if it is damaged.
+    pub(crate) fn verify(&self) -> Result<()> {
+        // The check would silently roll back a corrupt commit that is not durable yet.
+        let check = |database: &mut Database| -> std::result::Result<bool, redb::Error> {
+            let mut transaction = database.begin_write()?;
+            transaction.set_two_phase_commit(true);
+            transaction.commit()?;
+            Ok(database.check_integrity()?)
+        };
+
+        let mut slot = self
+            .database
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        let Some(database) = slot.as_mut().filter(|_| self.path.exists()) else {
+            close(&mut slot);
+            return Ok(());
+        };
+        let error = match catch_panic(|| check(database)).flatten() {
+            Ok(_) | Err(redb::Error::TransactionInProgress) => return Ok(()),
+            Err(error) => error,
+        };
+
+        close(&mut slot);
+        if file::is_damage(&error) {
+            self.store_error(file::set_aside(&self.path, &error))
+        } else {
+            self.store_error(Err(error))
+        }
+    }
+
+    pub(crate) fn merge(&self, records: &[Record]) -> Result<()> {
+        self.with(|database| {
+            let transaction = self.begin_write(database)?;
+            let mut entries = self.store_error(transaction.open_table(ENTRIES))?;
+            let mut ids = self.store_error(transaction.open_table(IDS))?;
+
+            for record in records {
+                let id = record.id.as_str();
+                let key = (record.place.index, record.place.number);
+                self.store_error(
+                    entries.insert(key, (record.ended_ms, id, record.value.as_slice())),
+                )?;
+
+                let is_latest = self
+                    .store_error(ids.get(id))?
+                    .is_none_or(|latest| latest.value() < key);
+                if is_latest {
+                    self.store_error(ids.insert(id, key))?;
+                }
+            }
+
+            drop((entries, ids));
+            self.store_error(transaction.commit())
+        })
+    }
+
+    pub(crate) fn read_after(
+        &self,
+        after: Option<Position>,
+        last: u64,
+        bytes_max: usize,
+    ) -> Result<Vec<Record>> {
+        let start = after.map_or(Bound::Unbounded, |place| {
+            Bound::Excluded((place.index, place.number))
+        });
+        let range = (start, Bound::Included((last, u32::MAX)));
+
+        self.with(|database| {
+            let read = self.store_error(database.begin_read())?;
+            let entries = self.store_error(read.open_table(ENTRIES))?;
+
+            let mut records = Vec::new();
+            let mut bytes = 0;
+            for row in self.store_error(entries.range(range))? {
+                let (key, row) = self.store_error(row)?;
+                let record = kept(key.value(), row.value());
+                bytes += size_of::<Record>() + record.id.len() + record.value.len();
+                records.push(record);
+                if bytes >= bytes_max {
+                    break;
+                }
+            }
+            Ok(records)
+        })
     }
 
     pub(crate) fn len(&self) -> Result<u64> {
@@ -147,15 +260,7 @@ impl Store {
 
     /// Adds records and deletes expired ones. Returns the number of stored records.
     pub(crate) fn write(&self, batch: Vec<Entry>, sync: bool) -> Result<u64> {
-        let written = self.with(|database| self.written(database, batch, sync));
-        if written.is_err() {
-            // After an I/O error, redb rejects all operations until the database is reopened.
-            *self
-                .database
-                .write()
-                .unwrap_or_else(PoisonError::into_inner) = None;
-        }
-        written
+        self.with(|database| self.written(database, batch, sync))
     }
 
     fn written(&self, database: &Database, batch: Vec<Entry>, sync: bool) -> Result<u64> {
@@ -163,7 +268,7 @@ impl Store {
             .newest_ms
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let mut transaction = self.store_error(database.begin_write())?;
+        let mut transaction = self.begin_write(database)?;
         if !sync {
             self.store_error(transaction.set_durability(Durability::None))?;
         }
@@ -264,6 +369,11 @@ impl Store {
             Ok(page)
         })
     }
+}
+
+fn close(database: &mut Option<Database>) {
+    // Closing writes to the file, so it can also panic.
+    let _ = catch_panic(|| drop(database.take()));
 }
 
 fn kept((index, number): (u64, u32), (ended_ms, id, value): (u64, &str, &[u8])) -> Record {

@@ -127,10 +127,10 @@ fn old_ones_leave_and_the_oldest_of_too_many() {
 }
 
 #[test]
-fn a_file_that_is_no_archive_is_refused_and_named() {
+fn a_path_that_cannot_be_opened_is_rejected_and_named() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("a.redb");
-    std::fs::write(&path, "something else, and long enough to look at").unwrap();
+    std::fs::create_dir(&path).unwrap();
     let archive = Archive::new(path.clone(), LONG).unwrap();
     let refused = archive.open().err().unwrap().to_string();
     assert!(refused.contains("a.redb"), "{refused}");
@@ -140,12 +140,76 @@ fn a_file_that_is_no_archive_is_refused_and_named() {
     archive.settle();
     assert_eq!((archive.status().written, archive.status().lost), (0, 1));
     assert!(archive.get("a").is_err());
-    std::fs::remove_file(&path).unwrap();
+    std::fs::remove_dir(&path).unwrap();
     archive.add(entry(2, 0, "b", 100));
     archive.settle();
     assert_eq!(ids(&archive), ["b"]);
     let other = Archive::new(path, LONG).unwrap();
     assert!(other.open().is_err());
+}
+
+#[test]
+fn a_flipped_bit_is_harmless_or_sets_the_file_aside() {
+    let directory = tempfile::tempdir().unwrap();
+    let original = open(&directory.path().join("original.redb"), LONG);
+    for index in 0..200 {
+        original.add(entry(index, 0, &format!("id{index}"), 100));
+    }
+    original.settle();
+    let records = original.read_after(None, u64::MAX, usize::MAX).unwrap();
+    let path = original.path().to_owned();
+    let after_crash = std::fs::read(&path).unwrap();
+    drop(original);
+    eventually("the archive to close", || {
+        redb::Database::open(&path).map(drop)
+    });
+    let after_shutdown = std::fs::read(&path).unwrap();
+
+    assert_flips_are_detected(&after_crash, &records);
+    assert_flips_are_detected(&after_shutdown, &records);
+}
+
+fn assert_flips_are_detected(intact: &[u8], records: &[Record]) {
+    // The start of a page describes its structure, which redb trusts.
+    let offsets = (0..intact.len()).filter(|offset| intact[*offset] != 0);
+    let offsets = offsets.filter(|offset| {
+        offset % 4_096 < 3 || offset % 997 == 0 || (*offset < 320 && offset % 16 == 0)
+    });
+    for offset in offsets {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("copy.redb");
+        let mut bytes = intact.to_vec();
+        bytes[offset] ^= 1 << (offset % 7);
+        std::fs::write(&path, bytes).unwrap();
+
+        let archive = open(&path, LONG);
+        if archive.damaged_file().is_some() {
+            assert_eq!(archive.status().entries, 0, "byte {offset}");
+        } else {
+            assert!(
+                archive.read_after(None, u64::MAX, usize::MAX).unwrap() == records,
+                "byte {offset}"
+            );
+        }
+    }
+}
+
+#[test]
+fn merged_records_do_not_hide_later_ones() {
+    let directory = tempfile::tempdir().unwrap();
+    let source = open(&directory.path().join("source.redb"), LONG);
+    source.add(entry(1, 0, "a", 100));
+    source.add(entry(2, 0, "b", 100));
+    let archive = open(&directory.path().join("archive.redb"), LONG);
+    archive.add(entry(3, 0, "a", 100));
+    archive.settle();
+
+    let first_page = source.read_after(None, 2, 1).unwrap();
+    let second_page = source.read_after(Some(first_page[0].place), 2, 1).unwrap();
+    archive.merge(&[first_page, second_page].concat()).unwrap();
+
+    assert_eq!(ids(&archive), ["a", "b", "a"]);
+    assert_eq!(archive.get("a").unwrap().unwrap().place.index, 3);
 }
 
 proptest! {

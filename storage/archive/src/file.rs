@@ -1,0 +1,99 @@
+//! Opens and verifies an archive's file, and sets it aside if it is damaged.
+//!
+//! redb does not verify checksums when it reads, and it can panic on a corrupt page. Each opening
+//! therefore verifies the whole file, and each use catches panics.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+
+use redb::{Database, Error};
+
+/// The error number of an unreadable sector.
+const EIO: i32 = 5;
+
+/// Returns the path of the damaged file. It exists for as long as records are missing, and it is
+/// empty if the archive's file was lost.
+pub(crate) fn damaged_path(archive: &Path) -> PathBuf {
+    archive.with_added_extension("damaged")
+}
+
+/// Returns the path of an empty file that distinguishes a lost archive from a new one.
+fn marker_path(archive: &Path) -> PathBuf {
+    let name = archive.file_stem().unwrap_or_default();
+    archive.with_file_name(format!(".{}.created", name.display()))
+}
+
+/// Runs a database operation, and turns a panic into an error.
+pub(crate) fn catch_panic<T>(operation: impl FnOnce() -> T) -> Result<T, Error> {
+    catch_unwind(AssertUnwindSafe(operation))
+        .map_err(|_| Error::Corrupted("the database has panicked".to_owned()))
+}
+
+pub(crate) fn is_damage(error: &Error) -> bool {
+    match error {
+        Error::Corrupted(_) | Error::UpgradeRequired(_) | Error::TableTypeMismatch { .. } => true,
+        Error::Io(error) => {
+            matches!(
+                error.kind(),
+                ErrorKind::InvalidData | ErrorKind::UnexpectedEof
+            ) || error.raw_os_error() == Some(EIO)
+        }
+        _ => false,
+    }
+}
+
+/// Opens or creates a database. A damaged one is replaced with an empty one.
+pub(crate) fn open(path: &Path) -> Result<Database, Error> {
+    if let Some(directory) = path.parent() {
+        fs::create_dir_all(directory)?;
+    }
+
+    let is_stored = path.try_exists()? && fs::metadata(path)?.len() > 0;
+    if !is_stored && marker_path(path).exists() {
+        tracing::error!(path = %path.display(), "the archive is missing; continuing with an empty one");
+        File::options()
+            .create(true)
+            .append(true)
+            .open(damaged_path(path))?;
+    }
+
+    let open_verified = || -> Result<Database, Error> {
+        let mut database = Database::create(path)?;
+        if is_stored {
+            database.check_integrity()?;
+        }
+        Ok(database)
+    };
+    let database = match catch_panic(open_verified).flatten() {
+        Err(error) if is_damage(&error) => {
+            set_aside(path, &error)?;
+            Database::create(path)?
+        }
+        opened => opened?,
+    };
+
+    File::create(marker_path(path))?;
+    Ok(database)
+}
+
+/// Renames a damaged file, so that the next opening creates an empty one.
+pub(crate) fn set_aside(path: &Path, error: &Error) -> io::Result<()> {
+    tracing::error!(path = %path.display(), %error, "the archive is corrupt; continuing with an empty one");
+    fs::rename(path, damaged_path(path))?;
+
+    // If the marker remains, the file is merely reported a second time.
+    let _ = fs::remove_file(marker_path(path));
+    Ok(())
+}
+
+/// Records that the missing records are back. The damaged file is kept for inspection.
+pub(crate) fn mark_repaired(path: &Path) -> io::Result<()> {
+    let damaged = damaged_path(path);
+    if fs::metadata(&damaged)?.len() == 0 {
+        fs::remove_file(damaged)
+    } else {
+        fs::rename(damaged, path.with_added_extension("replaced"))
+    }
+}
