@@ -132,6 +132,23 @@ impl RetainedEntries for LogEntries {
         self.entries.attachments()
     }
 
+    fn repair_attachment(&self, name: String) -> Task<'_, bool> {
+        Box::pin(self.node.repair_attachment(self.log, name))
+    }
+
+    fn download_attachment(&self, name: String) -> Task<'_, bool> {
+        Box::pin(self.node.download_attachment(self.log, name))
+    }
+
+    fn truncation_target(&self) -> Task<'_, Option<u64>> {
+        let log = self.log;
+        Box::pin(async move {
+            self.node
+                .ask(move |node| node.truncation_target(log))
+                .await?
+        })
+    }
+
     fn is_being_copied(&self) -> Task<'static, bool> {
         let (node, log) = (self.node.clone(), self.log);
         Box::pin(

@@ -419,7 +419,7 @@ fn a_directory_that_is_not_this_nodes_is_refused() {
     );
 
     let identity = fs::read_to_string(data.join("node")).unwrap();
-    fs::write(data.join("node"), identity.replace("diwan 1", "diwan 99")).unwrap();
+    fs::write(data.join("node"), "diwan 99\n").unwrap();
     expect(&id, &data, 5, "has layout diwan 99");
     fs::write(data.join("node"), &identity).unwrap();
 

@@ -68,6 +68,16 @@ pub trait RetainedEntries: Send + Sync {
     /// Each file must end with the CRC-32C of its other bytes.
     fn attachments(&self) -> &Path;
 
+    /// Verifies an attachment, and downloads it from another member if it is corrupt or missing.
+    /// Returns whether the state needs the file and the file is intact afterwards.
+    fn repair_attachment(&self, name: String) -> Task<'_, bool>;
+
+    /// Downloads an attachment that this node cannot create. Returns whether a member had it.
+    fn download_attachment(&self, name: String) -> Task<'_, bool>;
+
+    /// Returns the index up to which a repair needs the state to release the log's entries.
+    fn truncation_target(&self) -> Task<'_, Option<u64>>;
+
     /// Returns whether a backup is reading the log, so that its attachments must not change.
     fn is_being_copied(&self) -> Task<'static, bool>;
 }

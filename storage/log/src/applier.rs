@@ -311,6 +311,11 @@ impl Applier {
         self.machine.oldest_needed()
     }
 
+    /// See [`StateMachine::required_files`].
+    pub fn required_files(&self, first_entry: u64) -> Vec<String> {
+        self.machine.required_files(first_entry)
+    }
+
     /// See [`StateMachine::first_command`].
     pub fn first_command(&self, epoch: u64, wall_us: u64) -> Option<Bytes> {
         self.machine

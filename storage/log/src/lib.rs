@@ -147,6 +147,13 @@ pub trait StateMachine: Send {
         None
     }
 
+    /// Returns the names of the attached files that the state needs, and cannot create from a log
+    /// that starts at the index `first_entry`. The node verifies and repairs these files.
+    fn required_files(&self, first_entry: u64) -> Vec<String> {
+        let _ = first_entry;
+        Vec::new()
+    }
+
     /// Returns a command to propose before all others when this replica becomes the leader.
     ///
     /// `version` is the log's command version and `wall_us` is the local wall time. The command is

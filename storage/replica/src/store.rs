@@ -26,7 +26,7 @@ pub enum StoreError {
     /// The log is compacted beyond the latest snapshot.
     #[error(
         "a snapshot is missing: the log starts after entry {compacted}, but the latest \
-         snapshot ends at entry {snapshot}"
+         snapshot ends at entry {snapshot}. If this is the only member, restore a backup"
     )]
     SnapshotMissing {
         /// Index of the last compacted entry.

@@ -6,6 +6,7 @@
 //!
 //! The state machine must follow these rules:
 //!
+//! - `StateMachine::required_files` lists the files that the state needs.
 //! - A file ends with the little-endian CRC-32C of the bytes before it.
 //! - A file appears under its name only when it is complete. Names that start with a dot are
 //!   ignored, so they can be used for unfinished files.
@@ -23,6 +24,7 @@ use diwan_raft::PeerId;
 
 use crate::directory::create_durably;
 use crate::error::FetchError;
+use crate::integrity::Download;
 use crate::node::Node;
 use crate::snapshot::{self, DataFile};
 
@@ -40,7 +42,12 @@ const NO_SUCH_FILE: i32 = 1014;
 /// The size of each attachment, by name.
 type Sizes = BTreeMap<String, u64>;
 
-fn is_valid(name: &str) -> bool {
+/// Returns the path of an attachment in a group's directory.
+pub(crate) fn path_of(group: &Path, name: &str) -> PathBuf {
+    group.join(DIRECTORY).join(name)
+}
+
+pub(crate) fn is_valid(name: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     !name.is_empty() && !name.starts_with('.') && name.bytes().all(is_plain)
 }
@@ -68,8 +75,14 @@ pub(crate) fn list(group: &Path) -> io::Result<Sizes> {
 }
 
 /// Encodes the page of the list that follows the name `after`. Each line is `SIZE/NAME`.
-pub(crate) fn page(group: &Path, after: &str) -> io::Result<Bytes> {
-    let sizes = list(group)?.into_iter().filter(|(name, _)| **name > *after);
+/// A `required` file that this node lacks has the size 0, so that the receiver looks elsewhere.
+pub(crate) fn page(group: &Path, after: &str, required: Vec<String>) -> io::Result<Bytes> {
+    let mut sizes = list(group)?;
+    for name in required {
+        sizes.entry(name).or_insert(0);
+    }
+
+    let sizes = sizes.into_iter().filter(|(name, _)| **name > *after);
     let lines = sizes.map(|(name, size)| format!("{size}/{name}\n"));
     Ok(lines.take(PAGE_MAX).collect::<String>().into())
 }
@@ -111,7 +124,13 @@ impl Node {
         bytes: &mut u64,
     ) -> Result<(), FetchError> {
         let group = transfer.group.clone();
-        let own = self.files(move || list(&group)).await??;
+        let mut own = self.files(move || list(&group)).await??;
+        own.retain(|name, _| {
+            self.shared
+                .damage
+                .get(&path_of(&transfer.group, name))
+                .is_none()
+        });
         let mut offered = self.pull_list(&transfer).await?;
         let mut wanted: Vec<String> = offered.keys().cloned().collect();
         wanted.retain(|name| !own.contains_key(name));
@@ -122,12 +141,22 @@ impl Node {
             match self.pull_attachment(&transfer, &name, size, *bytes).await {
                 Ok(()) => *bytes += size,
                 // The sender may have deleted or replaced the file since it was listed.
-                Err(error @ FetchError::Refused { .. }) => {
+                Err(error @ (FetchError::Refused { .. } | FetchError::Checksum { .. })) => {
                     offered = self.pull_list(&transfer).await?;
-                    if offered.get(&name) == Some(&size) {
-                        return Err(error);
+                    if offered.get(&name) != Some(&size) {
+                        wanted.push(name);
+                        continue;
                     }
-                    wanted.push(name);
+
+                    match self.download_elsewhere(&transfer, &name).await? {
+                        Download::Complete => *bytes += size,
+                        // Waiting would not bring the file back, and would leave all other data
+                        // with fewer copies. This node reports the file once it has caught up.
+                        Download::NoCopy => {
+                            tracing::error!(name, "no member has a good copy of this file")
+                        }
+                        Download::Failed => return Err(error),
+                    }
                 }
                 Err(error) => return Err(error),
             }
@@ -155,7 +184,7 @@ impl Node {
         }
     }
 
-    async fn pull_attachment(
+    pub(crate) async fn pull_attachment(
         self: &Rc<Self>,
         transfer: &Transfer<'_>,
         name: &str,

@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use crate::dial::Dialing;
 use crate::directory::DataDirectory;
 use crate::error::StartError;
+use crate::integrity::DamageList;
 use crate::node::{Node, Task, without_cluster};
 use crate::start::{Seed, group_id};
 
@@ -32,6 +33,7 @@ pub(crate) struct Shared {
     /// Whether a group on either thread has started a log.
     pub(crate) has_log: AtomicBool,
     companion_members: Mutex<BTreeSet<PeerId>>,
+    pub(crate) damage: DamageList,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -39,11 +41,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Shared {
-    pub(crate) fn new(directory: DataDirectory) -> Arc<Self> {
+    pub(crate) fn new(directory: DataDirectory, damage: DamageList) -> Arc<Self> {
         Arc::new(Self {
             directory: Mutex::new(directory),
             has_log: AtomicBool::new(false),
             companion_members: Mutex::default(),
+            damage,
         })
     }
 

@@ -1,5 +1,7 @@
 //! Consistent copies of a group's log, taken while the node is running.
 
+use std::collections::BTreeSet;
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
 use std::sync::mpsc;
@@ -10,6 +12,7 @@ use diwan_replica::store;
 use diwan_wal::{GroupId, OsFile, Reader};
 
 use crate::handle::NodeHandle;
+use crate::integrity::{Damage, verify_attachment};
 use crate::node::{Node, Task};
 use crate::start::file_name;
 use crate::{attachments, snapshot};
@@ -33,12 +36,20 @@ pub enum CopyError {
         "log {0}: this node is not a member; use a node that is, or finish `diwan cluster add`"
     )]
     NoMember(String),
+    /// A file is corrupt or missing, and could not be repaired.
+    #[error("{0}")]
+    Damaged(Damage),
     /// The node has stopped.
     #[error("the node has stopped")]
     Stopped,
     /// The log or snapshot could not be read.
     #[error("log {0}: {1}")]
     Io(String, io::Error),
+}
+
+/// Returns the directory of a group's attachments, relative to the data directory.
+pub fn attachment_directory(group: &str) -> String {
+    format!("groups/{}/{}", file_name(group), attachments::DIRECTORY)
 }
 
 /// A view of a group's log that includes every write acknowledged before it was requested. It
@@ -57,6 +68,8 @@ pub struct LogCopy {
     pub state: Option<Box<dyn Read + Send>>,
     /// ID of the last entry in the copy.
     pub last: LogId,
+    /// Names of the attachments that the state needs after the last entry.
+    pub required_files: BTreeSet<String>,
     directory: PathBuf,
     reader: Reader<OsFile>,
     id: GroupId,
@@ -64,7 +77,7 @@ pub struct LogCopy {
 }
 
 impl LogCopy {
-    /// Returns the files that the state refers to: the path of each relative to the data directory,
+    /// Returns the stored attachments, unverified: the path of each relative to the data directory,
     /// and the path from which to read it.
     ///
     /// # Errors
@@ -77,6 +90,44 @@ impl LogCopy {
             (relative, self.directory.join(inner))
         });
         Ok(paths.collect())
+    }
+
+    /// Returns the names of the attachments that are stored or required.
+    ///
+    /// # Errors
+    ///
+    /// The files cannot be listed.
+    pub fn attachment_names(&self) -> io::Result<BTreeSet<String>> {
+        let stored = attachments::list(&self.directory)?.into_keys();
+        Ok(stored.chain(self.required_files.iter().cloned()).collect())
+    }
+
+    /// Verifies and opens an attachment, and repairs it through `node` if necessary. Returns `None`
+    /// for a damaged or deleted file that the state does not need.
+    ///
+    /// # Errors
+    ///
+    /// A required file is damaged, and no member has supplied a good copy.
+    pub fn open_attachment(
+        &self,
+        node: &NodeHandle,
+        name: &str,
+    ) -> Result<Option<File>, CopyError> {
+        let path = attachments::path_of(&self.directory, name);
+        let open = || verify_attachment(&path, drop).and_then(|_| File::open(&path));
+        let file = open().ok();
+        if file.is_some() || !self.required_files.contains(name) {
+            return Ok(file);
+        }
+
+        node.inspect_attachment(&self.group, name);
+        open().map(Some).map_err(|error| {
+            let error = io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+            node.damage.get(&path).map_or_else(
+                || CopyError::Io(self.group.clone(), error),
+                CopyError::Damaged,
+            )
+        })
     }
 
     /// Reads entries from index `from`, up to about `bytes_max` bytes but at least one. Returns no
@@ -179,6 +230,7 @@ impl Node {
                 return Err(io::ErrorKind::NotFound.into());
             };
             let begin = raft.status().compacted.index;
+            let required_files = hosted.required_files().into_iter().collect();
             let snapshots = &mut hosted.snapshots;
             let offered = snapshots.offered().map(|meta| meta.last);
             // If the state refers to log entries, use the snapshot only if the log starts after it.
@@ -195,6 +247,7 @@ impl Node {
                 after: offered.unwrap_or_default(),
                 state,
                 last: applied.last,
+                required_files,
                 directory: hosted.snapshots.directory.clone(),
                 reader,
                 id: hosted.wal_id,

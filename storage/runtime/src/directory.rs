@@ -2,7 +2,7 @@
 //! version.
 
 use std::fs::{self, File, Permissions};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -19,6 +19,8 @@ const COPYING: &str = "logs being copied";
 const ENTRIES_BEGUN: &str = "entries begun";
 /// Prefix of the line that names a cluster restored from a backup.
 const CLUSTER: &str = "cluster ";
+/// Prefix of the last line, which has the CRC-32C of the others. Earlier releases ignore it.
+const CHECKSUM: &str = "checksum ";
 /// Subdirectory of the write-ahead log for groups that retain their entries.
 const ENTRIES: &str = "entries";
 
@@ -61,9 +63,17 @@ pub enum DirectoryError {
     },
     /// The directory is not empty but has no `node` file.
     #[error(
-        "{0} is not empty but has no `node` file: it is not a data directory, or it is incomplete"
+        "{0} is not empty but has no `node` file: it is not a data directory, or it is incomplete. \
+         If a member has lost that file, remove the member, move the directory away and add it again"
     )]
     Foreign(PathBuf),
+    /// The `node` file fails its checksum.
+    #[error(
+        "{0} is corrupt. Remove the node with `diwan cluster remove`, move its data directory \
+         away, start it with --join, and add it with `diwan cluster add`. If it is the only \
+         member, correct the file and delete its checksum line"
+    )]
+    CorruptIdentity(PathBuf),
     /// The write-ahead log is missing, so this node's votes and acknowledged writes are lost.
     #[error(
         "{0} belongs to this node, but its write-ahead log is missing, so acknowledged writes \
@@ -143,8 +153,10 @@ pub(crate) struct DataDirectory {
 impl DataDirectory {
     /// Returns the name of the node that owns the directory at `path`.
     pub(crate) fn node_of(path: &Path) -> Result<String, DirectoryError> {
-        let text = fs::read_to_string(path.join("node"));
-        let text = text.map_err(|_| DirectoryError::NoNode(path.to_owned()))?;
+        let text = read_identity(&path.join("node")).map_err(|error| match error {
+            DirectoryError::Io { .. } => DirectoryError::NoNode(path.to_owned()),
+            corrupt => corrupt,
+        })?;
         Ok(text.lines().nth(1).unwrap_or_default().to_owned())
     }
 
@@ -201,10 +213,7 @@ impl DataDirectory {
             }
         })?;
         if known {
-            let mut text = String::new();
-            File::open(&identity_path)
-                .and_then(|mut file| file.read_to_string(&mut text))
-                .map_err(at(&identity_path))?;
+            let text = read_identity(&identity_path)?;
             let mut lines = text.lines();
             let (version, found) = (
                 lines.next().unwrap_or_default(),
@@ -330,23 +339,35 @@ impl DataDirectory {
         Ok(())
     }
 
-    fn write_identity(&self) -> Result<(), DirectoryError> {
+    /// Returns the content of the `node` file.
+    pub(crate) fn identity(&self) -> String {
+        let mut lines = vec![format!("diwan {VERSION}"), self.node.clone()];
+        match self.stage {
+            Stage::New => {}
+            Stage::Begun => lines.push(BEGUN.to_owned()),
+            Stage::Copying => lines.push(COPYING.to_owned()),
+        }
+        if self.has_entries {
+            lines.push(ENTRIES_BEGUN.to_owned());
+        }
+        if let Some(cluster) = &self.cluster {
+            lines.push(format!("{CLUSTER}{cluster}"));
+        }
+
+        with_checksum(&(lines.join("\n") + "\n"))
+    }
+
+    /// Returns the directories of the main write-ahead log and of the one for retained entries.
+    pub(crate) fn wal_directories(&self) -> [PathBuf; 2] {
+        ["wal", ENTRIES].map(|name| self.path.join(name))
+    }
+
+    pub(crate) fn write_identity(&self) -> Result<(), DirectoryError> {
         let path = self.path.join("node");
         let temporary = self.path.join("node.tmp");
         let write = || {
             let mut file = File::create(&temporary)?;
-            write!(file, "diwan {VERSION}\n{}\n", self.node)?;
-            match self.stage {
-                Stage::New => {}
-                Stage::Begun => writeln!(file, "{BEGUN}")?,
-                Stage::Copying => writeln!(file, "{COPYING}")?,
-            }
-            if self.has_entries {
-                writeln!(file, "{ENTRIES_BEGUN}")?;
-            }
-            if let Some(cluster) = &self.cluster {
-                writeln!(file, "{CLUSTER}{cluster}")?;
-            }
+            file.write_all(self.identity().as_bytes())?;
             file.sync_all()?;
             fs::rename(&temporary, &path)?;
             File::open(&self.path)?.sync_all()
@@ -364,6 +385,28 @@ impl DataDirectory {
     pub(crate) fn node(&self) -> &str {
         &self.node
     }
+}
+
+fn with_checksum(lines: &str) -> String {
+    format!(
+        "{lines}{CHECKSUM}{:08x}\n",
+        crc32c::crc32c(lines.as_bytes())
+    )
+}
+
+/// Reads a `node` file, and verifies its checksum if it has one.
+fn read_identity(path: &Path) -> Result<String, DirectoryError> {
+    let bytes = fs::read(path).map_err(|error| DirectoryError::Io {
+        path: path.to_owned(),
+        error,
+    })?;
+
+    let is_intact = |text: &String| match text.rsplit_once(CHECKSUM) {
+        Some((lines, _)) => with_checksum(lines) == *text,
+        None => !text.is_empty(),
+    };
+    let text = String::from_utf8(bytes).ok().filter(is_intact);
+    text.ok_or_else(|| DirectoryError::CorruptIdentity(path.to_owned()))
 }
 
 /// Creates a directory and its missing parents durably. Without a sync of its parent, a directory

@@ -13,6 +13,8 @@ use diwan_raft::Write;
 use diwan_replica::{Flushed, WriteQueue};
 use diwan_wal::{GroupId, OsDirectory, Wal};
 
+use crate::integrity::TailMarker;
+
 /// Writes from one round of the node, each with its group.
 pub(crate) type Job = Vec<(GroupId, Write)>;
 
@@ -80,15 +82,17 @@ impl Disk {
     /// Starts the disk thread. `tell` is called on that thread.
     pub(crate) fn start(
         wal: Wal<OsDirectory>,
+        mut marker: TailMarker,
         segment_bytes: u32,
         tell: impl Fn(DiskEvent) + Send + 'static,
     ) -> io::Result<Self> {
+        marker.advance(wal.durable().segment);
         let (jobs, todo) = mpsc::channel();
         let piece_bytes = PIECE_BYTES.min(u64::from(segment_bytes) / 4);
         let thread = thread::Builder::new()
             .name("diwan-disk".into())
             .spawn(move || {
-                if let Err(error) = run(wal, piece_bytes, &todo, &tell) {
+                if let Err(error) = run(wal, marker, piece_bytes, &todo, &tell) {
                     tracing::error!(%error, "write-ahead log failed; stopping this node");
                     tell(DiskEvent::Failed(error));
                 }
@@ -107,6 +111,7 @@ impl Disk {
 
 fn run(
     mut wal: Wal<OsDirectory>,
+    mut marker: TailMarker,
     piece_bytes: u64,
     todo: &mpsc::Receiver<Job>,
     tell: &impl Fn(DiskEvent),
@@ -137,7 +142,7 @@ fn run(
         }
         let flushed = queue.flush(&mut wal)?;
         let syncing = Instant::now();
-        wal.sync()?;
+        marker.advance(wal.sync()?.segment);
         let now = Instant::now();
         usual = (7 * usual + (now - began).min(USUAL_MAX)) / 8;
         next = if jobs >= CROWD {

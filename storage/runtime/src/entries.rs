@@ -11,6 +11,8 @@ use diwan_raft::Payload;
 use diwan_replica::store;
 use diwan_wal::{GroupId, OsFile, Reader};
 
+use crate::companion::Shared;
+use crate::integrity::{DamageList, wal_damage};
 use crate::node::Node;
 
 /// Reads commands from a group's log. Cloning is cheap. Reads may block on disk I/O.
@@ -19,15 +21,25 @@ pub struct EntryReader {
     reader: Reader<OsFile>,
     group: GroupId,
     attachments: PathBuf,
+    wal_directory: PathBuf,
+    damage: DamageList,
 }
 
 impl EntryReader {
-    pub(crate) fn new(reader: Reader<OsFile>, group: GroupId, directory: &Path) -> Self {
+    pub(crate) fn new(
+        reader: Reader<OsFile>,
+        group: GroupId,
+        directory: &Path,
+        shared: &Shared,
+    ) -> Self {
+        let [_, wal_directory] = shared.directory().wal_directories();
         let attachments = directory.join(crate::attachments::DIRECTORY);
         Self {
             reader,
             group,
             attachments,
+            wal_directory,
+            damage: shared.damage.clone(),
         }
     }
 
@@ -45,6 +57,11 @@ impl EntryReader {
     /// Fails on an I/O error or if the entry is corrupt.
     pub fn read(&self, index: u64) -> io::Result<Option<(LogTime, Bytes)>> {
         let entries = store::read_back(&self.reader, self.group, index, index, 0);
+        if let Err(store::StoreError::Wal(error)) = &entries
+            && let Some(damage) = wal_damage(&self.wal_directory, error)
+        {
+            self.damage.report(&damage);
+        }
         let entries = entries.map_err(io::Error::other)?;
         let Some(Payload::Data(data)) = entries.into_iter().next().map(|entry| entry.payload)
         else {

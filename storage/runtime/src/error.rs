@@ -41,8 +41,8 @@ pub enum StartError {
     },
     /// A snapshot is corrupt or unreadable.
     #[error(
-        "snapshot {path}: {what}; to recover from another member, move the data directory \
-         away, remove this member and add it again"
+        "snapshot {path}: {what}; if this is the only member, restore a backup. Otherwise remove \
+         this member, move its data directory away and add it again"
     )]
     Snapshot {
         /// Path of the snapshot.

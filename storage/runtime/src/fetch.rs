@@ -32,6 +32,9 @@ const LIST_BYTES_MAX: usize = 32 << 20;
 impl Node {
     /// Offers a snapshot to a follower that needs one. If none exists, starts taking one.
     pub(crate) fn offer(self: &Rc<Self>, place: usize, hosted: &mut Hosted, peer: &PeerId) {
+        if hosted.snapshots.is_offered_damaged() {
+            return hosted.group.raft_mut().snapshot_refused(peer);
+        }
         let Some(meta) = hosted.snapshots.offered().cloned() else {
             hosted.group.raft_mut().snapshot_refused(peer);
             return self.take_snapshot(place, hosted);
@@ -324,7 +327,7 @@ impl Node {
         self.wait_on(&self.files, work).await
     }
 
-    async fn wait_on<T: Send + 'static>(
+    pub(crate) async fn wait_on<T: Send + 'static>(
         &self,
         worker: &Worker,
         work: impl FnOnce() -> T + Send + 'static,

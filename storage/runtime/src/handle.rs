@@ -1,5 +1,6 @@
 //! The handle through which other threads reach a node.
 
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -11,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use crate::clock_exchange::LogClock;
 use crate::companion::Companion;
 use crate::entries::EntryReader;
+use crate::integrity::DamageList;
 use crate::metrics::NodeMetrics;
 use crate::node::{Node, Task};
 use crate::start::group_id;
@@ -26,6 +28,9 @@ pub struct NodeHandle {
     pub(crate) server: Arc<Mutex<Option<Server>>>,
     pub(crate) failed: watch::Receiver<Option<String>>,
     pub(crate) stored: Arc<[GroupId]>,
+    pub(crate) damage: DamageList,
+    /// The directories of the main write-ahead log and of the one for retained entries.
+    pub(crate) wal_directories: Arc<[PathBuf; 2]>,
 }
 
 impl NodeHandle {
@@ -45,7 +50,7 @@ impl NodeHandle {
     }
 
     /// Returns a handle for each thread, starting with the main one.
-    fn threads(&self) -> Vec<Self> {
+    pub(crate) fn threads(&self) -> Vec<Self> {
         let companion = self.companion.iter().map(|it| self.on(Some(it)));
         std::iter::once(self.clone()).chain(companion).collect()
     }

@@ -309,14 +309,14 @@ pub(crate) fn refuse(responder: &mut Responder, code: ErrorCode, why: String) {
 
 /// Serves a snapshot chunk to a follower. Each request keeps the snapshot from being deleted for a
 /// while.
-async fn get_file(node: &Node, request: GetFileRequest) -> Message {
+async fn get_file(node: &Rc<Node>, request: GetFileRequest) -> Message {
     let pulled = node
         .readers
         .borrow_mut()
         .get_mut(&request.reader_id)
         .map(|pulled| {
             pulled.used = Instant::now();
-            pulled.path.clone()
+            (pulled.group, pulled.index, pulled.path.clone())
         });
     let wrong = |code: i32, why: String| {
         let error = ErrorResponse {
@@ -328,7 +328,7 @@ async fn get_file(node: &Node, request: GetFileRequest) -> Message {
             ..GetFileResponse::default()
         })
     };
-    let Some(path) = pulled else {
+    let Some((place, index, path)) = pulled else {
         return wrong(
             1012,
             format!("unknown snapshot reader {}", request.reader_id),
@@ -357,6 +357,15 @@ async fn get_file(node: &Node, request: GetFileRequest) -> Message {
             }
         }
     };
+    if request.filename == SNAPSHOT_META_FILE && request.offset == 0 && node.repairs_snapshots {
+        // The receiver rejects a corrupt snapshot, so this node must not offer it forever.
+        tokio::task::spawn_local(node.clone().verify_snapshot(place, index));
+    }
+    let required = if lists_attachments {
+        node.with_group(place, |hosted| hosted.required_files())
+    } else {
+        Vec::new()
+    };
     let work = move || -> std::io::Result<GetFileResponse> {
         if request.filename == SNAPSHOT_META_FILE {
             let list = snapshot::list_bytes(&path)?;
@@ -370,7 +379,7 @@ async fn get_file(node: &Node, request: GetFileRequest) -> Message {
         }
         let group = path.parent().unwrap_or(&path);
         if let Some(after) = request.filename.strip_prefix(attachments::LIST) {
-            return Ok(piece(attachments::page(group, after)?, true));
+            return Ok(piece(attachments::page(group, after, required)?, true));
         }
         let mut file = if let Some(wanted) = request.filename.strip_prefix(attachments::FILE) {
             attachments::open(group, wanted)?

@@ -41,6 +41,7 @@ mod fetch;
 mod group;
 mod handle;
 mod handler;
+mod integrity;
 mod members;
 mod metrics;
 mod node;
@@ -60,7 +61,7 @@ pub use admission::{JraftAddress, JraftAddressError};
 pub use cli_client::{CliClient, CliError};
 pub use clock::NodeClock;
 pub use clock_exchange::LogClock;
-pub use copy::{CopyError, LogCopy};
+pub use copy::{CopyError, LogCopy, attachment_directory};
 pub use dial::NodeTls;
 pub use directory::{DirectoryError, OF_FILE_SYSTEM, is_half_copied, node_of};
 pub use diwan_metrics::HistogramState;
@@ -71,6 +72,9 @@ pub use error::StartError;
 pub use group::GroupOptions;
 pub use handle::NodeHandle;
 pub use handler::AppHandler;
+pub use integrity::{
+    AttachmentChecksum, Damage, DamageKind, DamageList, IntegrityMetrics, ScrubOptions,
+};
 pub use metrics::{DiskMetrics, GroupMetrics, NodeMetrics};
 pub use node::Node;
 pub use rename::rename;

@@ -52,6 +52,8 @@ pub struct NodeMetrics {
     pub snapshots_damaged: u64,
     /// Number of snapshot chunk requests that this node throttled.
     pub pieces_delayed: u64,
+    /// Results of verification and repair.
+    pub integrity: crate::IntegrityMetrics,
 }
 
 impl NodeMetrics {

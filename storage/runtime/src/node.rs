@@ -7,7 +7,7 @@ mod snapshots;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap};
+use std::collections::{BTreeSet, BinaryHeap, HashMap};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, mpsc as std_mpsc};
@@ -35,6 +35,7 @@ use crate::disk::{Disk, DiskEvent, Job};
 use crate::entries::EntryReader;
 use crate::error::StartError;
 use crate::group::{Changed, Hosted};
+use crate::integrity::{FailedRepairs, TailMarker};
 use crate::metrics::{DiskCounts, GroupMetrics, NodeMetrics};
 use crate::peers::Peers;
 use crate::retention::Snapshots;
@@ -97,6 +98,9 @@ pub struct Node {
     /// Rate limiter for snapshots served to other members. `pulled` limits this node's own fetches.
     pub(crate) served: RefCell<Throttle>,
     pub(crate) pulled: RefCell<Throttle>,
+    pub(crate) failed_repairs: FailedRepairs,
+    /// Whether a snapshot is verified, and replaced if necessary, when a member downloads it.
+    pub(crate) repairs_snapshots: bool,
     pub(crate) companion: Option<Companion>,
     /// The main node, if this is a companion.
     pub(crate) main: Option<mpsc::UnboundedSender<Task>>,
@@ -236,6 +240,8 @@ impl Node {
                     has_files: group.snapshot_files,
                     waiting: Vec::new(),
                     copies: 0,
+                    damaged: BTreeSet::new(),
+                    truncation_requested: 0,
                 },
                 name: group.name,
             });
@@ -248,7 +254,9 @@ impl Node {
         for (lane, wal) in wals.into_iter().enumerate() {
             let (reader, counts) = (wal.reader(), DiskCounts::new(wal.stats()));
             let tell = tasks.clone();
-            let disk = Disk::start(wal, options.wal.segment_bytes, move |event| {
+            let directories = shared.directory().wal_directories();
+            let marker = TailMarker::read(&directories[lane + usize::from(main.is_some())]);
+            let disk = Disk::start(wal, marker, options.wal.segment_bytes, move |event| {
                 let event = move |node: &Rc<Self>| node.disk_event(lane, event);
                 let _ = tell.send(Box::new(event));
             });
@@ -291,6 +299,8 @@ impl Node {
             tasks,
             readers: RefCell::new(HashMap::new()),
             next_reader: Cell::new(first_reader),
+            failed_repairs: FailedRepairs::default(),
+            repairs_snapshots: options.snapshot_repair_timeout.is_some(),
             served: RefCell::new(Throttle::new(options.snapshot_bytes_per_second, now)),
             pulled: RefCell::new(Throttle::new(options.snapshot_bytes_per_second, now)),
             failed,
@@ -728,6 +738,7 @@ impl Node {
             cache_trims: self.counts.cache_trims.get(),
             snapshots_damaged: self.counts.snapshots_damaged.get(),
             pieces_delayed: self.counts.pieces_delayed.get(),
+            integrity: self.shared.damage.metrics(),
         }
     }
 
@@ -737,13 +748,25 @@ impl Node {
         let hosted = &self.hosted.borrow()[self.place_of(group)?];
         let keeps = hosted.snapshots.keeps_entries;
         let reader = self.lanes[hosted.lane].reader.clone();
-        keeps.then(|| EntryReader::new(reader, hosted.wal_id, &hosted.snapshots.directory))
+        keeps.then(|| {
+            EntryReader::new(
+                reader,
+                hosted.wal_id,
+                &hosted.snapshots.directory,
+                &self.shared,
+            )
+        })
     }
 
     /// Returns a reader for the write-ahead log that stores a group's entries.
     pub(crate) fn reader_of(&self, place: usize) -> Reader<OsFile> {
         let lane = self.hosted.borrow()[place].lane;
         self.lanes[lane].reader.clone()
+    }
+
+    /// Returns a reader for each write-ahead log of this thread.
+    pub(crate) fn wal_readers(&self) -> Vec<Reader<OsFile>> {
+        self.lanes.iter().map(|lane| lane.reader.clone()).collect()
     }
 
     /// Returns the sorted names of the groups on this node.

@@ -1,5 +1,6 @@
 //! Retention of a group's snapshots, and the point up to which its log may be compacted.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use diwan_raft::SnapshotMeta;
@@ -36,6 +37,10 @@ pub(crate) struct Snapshots {
     pub(crate) waiting: Vec<SnapshotCallback>,
     /// Number of log copies being read. The log is not compacted while there are any.
     pub(crate) copies: usize,
+    /// Indexes of the snapshots that are corrupt or missing.
+    pub(crate) damaged: BTreeSet<u64>,
+    /// Index up to which a repair needs the log to be compacted.
+    pub(crate) truncation_requested: u64,
 }
 
 /// Maximum number of earlier snapshots. They divide the log into parts, and at most one part is
@@ -46,6 +51,23 @@ impl Snapshots {
     /// Returns the snapshot to offer to members that cannot catch up from the log.
     pub(crate) fn offered(&self) -> Option<&SnapshotMeta> {
         self.older.first().or(self.newest.as_ref())
+    }
+
+    pub(crate) fn is_offered_damaged(&self) -> bool {
+        self.offered()
+            .is_some_and(|meta| self.damaged.contains(&meta.last.index))
+    }
+
+    /// Returns the index of each snapshot, the oldest first.
+    pub(crate) fn indexes(&self) -> impl Iterator<Item = u64> {
+        self.older
+            .iter()
+            .chain(&self.newest)
+            .map(|meta| meta.last.index)
+    }
+
+    pub(crate) fn contains(&self, index: u64) -> bool {
+        self.indexes().any(|known| known == index)
     }
 
     /// Records a new snapshot. Returns the index up to which the log may be compacted, and the
@@ -127,6 +149,8 @@ mod tests {
             has_files: false,
             waiting: Vec::new(),
             copies: 0,
+            damaged: BTreeSet::new(),
+            truncation_requested: 0,
         }
     }
 

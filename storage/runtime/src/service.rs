@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::address_filter::MEMBERS;
 use crate::clock_exchange;
 use crate::handle::NodeHandle;
+use crate::integrity::OPEN_COPY;
 use crate::node::{Node, Task};
 use crate::peers::{self, PeerError};
 use crate::version::VERSION;
@@ -117,6 +118,9 @@ impl Node {
             let log = String::from_utf8_lossy(content);
             let (name, reply) = (log.to_string(), self.reply_later(responder));
             return self.on_thread_of(&log, move |node| node.tell_version(&name, reply));
+        }
+        if class == OPEN_COPY.as_bytes() {
+            return self.serve_copy(content, self.reply_later(responder));
         }
         if class == MEMBERS.as_bytes() {
             let names: Vec<String> = self.member_nodes().iter().map(PeerId::to_string).collect();

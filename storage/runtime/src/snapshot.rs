@@ -81,7 +81,32 @@ pub(crate) fn find_all(directory: &Path, keeps: bool) -> Result<Vec<SnapshotMeta
     Ok(found)
 }
 
-fn has_missing_files(path: &Path) -> bool {
+/// Returns the indexes of the snapshots in a group's directory, in ascending order.
+pub(crate) fn stored_indexes(directory: &Path) -> io::Result<Vec<u64>> {
+    let mut indexes = Vec::new();
+    if !directory.exists() {
+        return Ok(indexes);
+    }
+
+    for entry in fs::read_dir(directory)? {
+        let name = entry?.file_name();
+        let index = name
+            .to_str()
+            .and_then(|name| name.strip_prefix("snapshot-"));
+        indexes.extend(index.and_then(|index| index.parse::<u64>().ok()));
+    }
+    indexes.sort_unstable();
+    Ok(indexes)
+}
+
+/// Reads the last log ID and the members of a snapshot.
+pub(crate) fn read_meta(directory: &Path, index: u64) -> io::Result<SnapshotMeta> {
+    let files = read_list(&path_of(directory, index))?;
+    wire::snapshot_meta_in(&files.meta.unwrap_or_default())
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))
+}
+
+pub(crate) fn has_missing_files(path: &Path) -> bool {
     match list_names(path) {
         Ok(names) => names.iter().any(|name| !file_in(path, name).exists()),
         Err(error) => error.kind() == io::ErrorKind::NotFound,
@@ -555,7 +580,7 @@ pub(crate) fn finish(
     File::open(&temporary)?.sync_all()?;
     let path = path_of(directory, index);
     if path.exists() {
-        if let Source::Fetched = source {
+        if matches!(source, Source::Fetched) && check(directory, index).is_ok() {
             // This node has taken the same snapshot itself and may have compacted its log. Keep
             // that one, because it must never be missing.
             return fs::remove_dir_all(&temporary);
@@ -593,7 +618,7 @@ pub(crate) fn remove_older(directory: &Path, index: u64, pinned: &[u64]) -> io::
 
 /// Deletes a snapshot. It first gets a temporary name, durably, so that a crash cannot leave part
 /// of it under a snapshot's name.
-fn remove(directory: &Path, index: u64) -> io::Result<()> {
+pub(crate) fn remove(directory: &Path, index: u64) -> io::Result<()> {
     let deleted = directory.join(format!("snapshot-{index:020}.deleted.tmp"));
     if deleted.exists() {
         fs::remove_dir_all(&deleted)?;

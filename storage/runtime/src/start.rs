@@ -25,6 +25,7 @@ use crate::error::StartError;
 use crate::group::GroupOptions;
 use crate::handle::NodeHandle;
 use crate::handler::{AppHandler, NodeHandler};
+use crate::integrity::{self, DamageList, StoredGroup, TailMarker};
 use crate::node::{Node, Task};
 use crate::{clock_exchange, peers, snapshot};
 
@@ -56,6 +57,9 @@ pub struct NodeOptions {
     /// Rate limit for snapshot transfers, applied separately to sending and fetching. `None` means
     /// unlimited.
     pub snapshot_bytes_per_second: Option<u64>,
+    /// Time for which a starting node tries to download a replacement for a corrupt or missing
+    /// snapshot. With `None`, such a snapshot fails the start. See also [`NodeHandle::start_scrub`].
+    pub snapshot_repair_timeout: Option<Duration>,
     /// Memory limits for all groups of a thread together.
     pub limits: diwan_replica::Limits,
     /// Runs the groups that [keep their entries](GroupOptions::keeps_entries) on a second thread,
@@ -86,6 +90,7 @@ impl NodeOptions {
             members_only: false,
             tls: None,
             snapshot_bytes_per_second: None,
+            snapshot_repair_timeout: None,
             limits: diwan_replica::Limits::default(),
             entries_thread: false,
             app: None,
@@ -189,6 +194,17 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     if keeps_entries {
         directory.entries_begun()?;
     }
+    let damage = DamageList::default();
+    let stored_groups = Vec::from_iter(groups.iter().map(|group| {
+        let (wal, recovery) = &logs[usize::from(group.keeps_entries)];
+        StoredGroup {
+            options: group,
+            directory: directory.path().join("groups").join(file_name(&group.name)),
+            reader: wal.reader(),
+            recovery,
+        }
+    }));
+    integrity::repair_snapshots(&options, &stored_groups, &damage)?;
     let mut ready: Vec<(GroupOptions, Start, _, _)> = Vec::new();
     for mut group in groups {
         let elder = ready
@@ -216,7 +232,9 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
         older.retain(|meta| meta.last.index >= start.log.compacted.index);
         // Members catch up from the snapshot at the start of the log. A later one would make them
         // skip entries that the state refers to.
-        if group.keeps_entries {
+        if group.keeps_entries && options.snapshot_repair_timeout.is_some() {
+            integrity::add_missing_base(&start, &mut older);
+        } else if group.keeps_entries {
             snapshot::check_complete(&path, start.log.compacted.index)?;
         }
         ready.push((group, start, path, older));
@@ -254,9 +272,10 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     let stored = stored.collect();
     let (tasks, todo) = mpsc::unbounded_channel();
     let (failed, failure) = watch::channel(None);
+    let wal_directories = Arc::new(directory.wal_directories());
     let mut seed = Seed {
         options,
-        shared: Shared::new(directory),
+        shared: Shared::new(directory, damage.clone()),
         wals: logs.into_iter().map(|(wal, _)| wal).collect(),
         groups: ready,
         tasks: tasks.clone(),
@@ -300,6 +319,8 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
         server: Arc::new(Mutex::new(Some(server))),
         failed: failure,
         stored,
+        damage,
+        wal_directories,
     };
     if let Some(Err(error)) = starting.map(|it| it.begin(dialing.clone())) {
         handle.run(|node| node.stop());
@@ -329,11 +350,19 @@ fn open_log(
     path: PathBuf,
     options: diwan_wal::Options,
 ) -> Result<(Wal<OsDirectory>, Recovery), StartError> {
+    let marker = TailMarker::read(&path);
     let directory = OsDirectory::open(path).map_err(|error| StartError::Io {
         what: "cannot open the write-ahead log directory".to_owned(),
         error,
     })?;
+    marker.check(&directory)?;
     let (wal, recovery) = Wal::open(directory, options)?;
+    if recovery.headers_damaged > 0 {
+        tracing::warn!(
+            files = recovery.headers_damaged,
+            "repaired a corrupt or outdated header in the write-ahead log"
+        );
+    }
     if let Some(torn) = &recovery.torn {
         tracing::info!(
             file = torn.file,

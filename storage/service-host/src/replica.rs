@@ -252,6 +252,10 @@ impl<S: Service> StateMachine for Replica<S> {
         self.state.lock().oldest_needed()
     }
 
+    fn required_files(&self, first_entry: u64) -> Vec<String> {
+        self.state.lock().required_files(first_entry)
+    }
+
     fn first_command(&self, epoch: u64, version: u32, wall_us: u64) -> Option<Bytes> {
         // In an older log, commands that waited for a leader would be dated before the wait.
         if S::WALL_TIME_VERSION.is_some_and(|since| version >= since) {

@@ -72,6 +72,11 @@ pub trait Service: Sized + Send + 'static {
         None
     }
 
+    /// Returns the files that the state needs. See [`diwan_log::StateMachine::required_files`].
+    fn required_files(&self, _first_entry: u64) -> Vec<String> {
+        Vec::new()
+    }
+
     /// For a service whose due times are wall times: the command that the leader of `epoch` submits
     /// when it is elected and when the wall clock is set. `wall_ms` matters only before
     /// [`Service::WALL_TIME_VERSION`], when it is the service's only source of wall time.

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Messages, PAUSE};
 use crate::segment::{Access, Queued, Reader, SegmentError, Store};
@@ -13,6 +13,8 @@ use crate::state::{Broker, Name, Position, Record, Records};
 
 /// Maximum time that a search waits for this node to write a segment that was just sealed.
 const UNWRITTEN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum time that a read waits for a good copy of a segment. The repair continues afterwards.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Messages {
     /// Runs a lookup on cached data, or else on the local disk, or else on the object store.
@@ -29,10 +31,26 @@ impl Messages {
             let (store, lookup) = (self.0.store.clone(), lookup.clone());
             move || lookup(&store, access)
         };
-        match readers.disk.run(with(Access::Local)).await? {
-            Err(SegmentError::NotCached) => readers.store.run(with(Access::Blocking)).await,
+        let result = match readers.disk.run(with(Access::Local)).await? {
+            Err(SegmentError::NotCached) => readers.store.run(with(Access::Blocking)).await?,
+            result => result,
+        };
+
+        match result {
+            Err(error) if self.repair_segment(&error).await => {
+                readers.store.run(with(Access::Blocking)).await
+            }
             result => Ok(result),
         }
+    }
+
+    /// Replaces the file behind a failed read with another member's copy. Returns whether the read
+    /// should be repeated.
+    pub(super) async fn repair_segment(&self, error: &SegmentError) -> bool {
+        let Some(file) = error.file_name() else {
+            return false;
+        };
+        timeout(REPAIR_TIMEOUT, self.0.log.repair_attachment(file)).await == Ok(true)
     }
 
     /// Counts a failed read of a segment.
@@ -69,18 +87,28 @@ impl Messages {
     /// Runs a lookup that may visit many segments.
     pub(super) async fn scan_segments<T: Send + 'static>(
         &self,
-        scan: impl FnOnce(Reader<'_>) -> Result<T, SegmentError> + Send + 'static,
+        scan: impl FnOnce(Reader<'_>) -> Result<T, SegmentError> + Clone + Send + 'static,
     ) -> io::Result<T> {
-        let (store, access) = (self.0.store.clone(), Access::Blocking);
-        let scan = self.scan(move |state| {
-            let store = &store;
-            scan(Reader {
-                state,
-                store,
-                access,
-            })
-        });
-        scan.await?.map_err(|error| self.failed_read(error))
+        let mut repaired_files = BTreeSet::new();
+        loop {
+            let store = self.0.store.clone();
+            let scan = scan.clone();
+            let attempt = self.scan(move |state| {
+                scan(Reader {
+                    state,
+                    store: &store,
+                    access: Access::Blocking,
+                })
+            });
+            let error = match attempt.await? {
+                Ok(found) => return Ok(found),
+                Err(error) => error,
+            };
+
+            if !repaired_files.insert(error.file_name()) || !self.repair_segment(&error).await {
+                return Err(self.failed_read(error));
+            }
+        }
     }
 
     /// Returns up to `count` consecutive records of a queue, from offset `from` or from the queue's

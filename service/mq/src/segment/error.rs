@@ -21,6 +21,16 @@ pub enum SegmentError {
 }
 
 impl SegmentError {
+    /// Returns the name of the file whose repair may cure this error.
+    pub fn file_name(&self) -> Option<String> {
+        match self {
+            Self::Missing(name) | Self::Corrupt(name, _) | Self::Unavailable(name, _) => {
+                Some(format!("{name}{}", super::store::EXTENSION))
+            }
+            Self::NotCached => None,
+        }
+    }
+
     pub(super) fn from_io(name: &str, error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::NotFound => Self::Missing(name.to_owned()),

@@ -16,7 +16,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::{Name, Position, Record, Segment};
+use crate::state::{Name, Position, Record};
 
 pub(super) const MAGIC: [u8; 4] = *b"DMQ1";
 pub(super) const FOOTER_BYTES: u64 = 12;
@@ -25,15 +25,10 @@ pub(super) const PAGE_ROWS: u32 = 1_024;
 /// The row or block number that means "none".
 pub(super) const NONE: u32 = u32::MAX;
 
-/// Returns the name of a segment. Its file and its objects are named after it.
-pub(super) fn name_of(segment: &Segment) -> String {
-    format!("{:020}-{}", segment.last, segment.sealed_ms)
-}
-
 /// The table of contents of a file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Directory {
-    /// The [name](name_of) of the segment, which reveals a file that is stored under a wrong name.
+    /// The [name](crate::state::Segment::name) of the segment, which reveals a file that is stored under a wrong name.
     pub(super) name: String,
     /// Size of all messages.
     pub(super) message_bytes: u64,

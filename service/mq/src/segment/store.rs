@@ -13,7 +13,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use super::cache::Cache;
 use super::error::{ErrorCounts, SegmentError};
 use super::file::{Access, Chunks, SegmentFile, Source};
-use super::format::{CHECKSUM_BYTES, NONE, name_of};
+use super::format::{CHECKSUM_BYTES, NONE};
 use super::paced::Paced;
 use super::tier::Tier;
 use super::write::{LogEntry, Selection, Writer};
@@ -28,7 +28,7 @@ const FILE_BYTES_MIN: usize = FILE_CACHE_BYTES / 64;
 /// Size of the reads that verify an upload.
 const VERIFY_BYTES: u64 = 8 << 20;
 const TIERED_PREFIX: &str = ".tiered-";
-const EXTENSION: &str = ".seg";
+pub(super) const EXTENSION: &str = ".seg";
 
 /// The segment files of one log on this node.
 pub struct Store {
@@ -48,7 +48,7 @@ fn key_of(segment: &Segment) -> (u64, u64) {
 
 /// Members may upload different files of a segment, so the name includes the checksum.
 fn object_name(segment: &Segment, object: Object) -> String {
-    format!("{}/{:08x}{EXTENSION}", name_of(segment), object.checksum)
+    format!("{}/{:08x}{EXTENSION}", segment.name(), object.checksum)
 }
 
 fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
@@ -87,7 +87,7 @@ impl Store {
     }
 
     fn path(&self, prefix: &str, segment: &Segment) -> PathBuf {
-        let name = format!("{prefix}{}{EXTENSION}", name_of(segment));
+        let name = format!("{prefix}{}{EXTENSION}", segment.name());
         self.directory.join(name)
     }
 
@@ -107,7 +107,7 @@ impl Store {
         let attempt = || lookup(&*self.open(segment, access)?);
         match attempt() {
             Err(error @ SegmentError::Corrupt(..)) => {
-                // An operator may replace the file, so it must not stay open.
+                // A repair may replace the file, so it must not stay open.
                 self.files.remove(&key_of(segment));
                 let is_local = ["", TIERED_PREFIX].map(|it| self.path(it, segment).exists());
                 if access != Access::Blocking {
@@ -119,6 +119,10 @@ impl Store {
                 self.errors.add(&error);
                 attempt()
             }
+            Err(error @ SegmentError::Unavailable(..)) if segment.object.is_none() => {
+                self.files.remove(&key_of(segment));
+                Err(error)
+            }
             result => result,
         }
     }
@@ -129,7 +133,7 @@ impl Store {
         } else if access == Access::Cached {
             return Err(SegmentError::NotCached);
         }
-        let name = name_of(segment);
+        let name = segment.name();
         let failed = |error| SegmentError::from_io(&name, error);
         let names = self.names.read().unwrap_or_else(PoisonError::into_inner);
         let local = File::open(self.path("", segment)).or_else(|error| match error.kind() {
@@ -200,7 +204,7 @@ impl Store {
             return File::open(&self.directory)?.sync_all();
         }
         let write = |file| {
-            let mut writer = Writer::new(name_of(segment), Selection::new(runs, retained), file);
+            let mut writer = Writer::new(segment.name(), Selection::new(runs, retained), file);
             for entry in entries {
                 let entry = entry?;
                 for (at, part) in message_parts(&entry.data) {
@@ -250,7 +254,7 @@ impl Store {
             return Ok(false);
         }
         let write = |file| {
-            let mut writer = Writer::new(name_of(segment), selection, file);
+            let mut writer = Writer::new(segment.name(), selection, file);
             for placement in placements {
                 let block = old.block(&placement, Access::Blocking)?;
                 let part = part_at(&block, placement.at as usize);
@@ -288,7 +292,7 @@ impl Store {
             let is_intact = found == crc32c::crc32c_append(checksum, &stored);
             Ok((is_intact && tier.size(&name)? == bytes).then_some(Object { bytes, checksum }))
         };
-        let name = name_of(segment);
+        let name = segment.name();
         let object = upload().map_err(|error| SegmentError::from_io(&name, error))?;
         object.ok_or(SegmentError::Corrupt(
             name,
@@ -339,7 +343,7 @@ impl Store {
     ///
     /// The store is unavailable or not configured.
     pub fn delete_objects(&self, segment: &Segment) -> io::Result<()> {
-        self.tier()?.delete_all(&name_of(segment))
+        self.tier()?.delete_all(&segment.name())
     }
 
     /// Deletes the files of the segments that `state` has forgotten. Returns the size of the file of

@@ -634,6 +634,13 @@ impl Service for Broker {
         }
     }
 
+    fn required_files(&self, first_entry: u64) -> Vec<String> {
+        self.segments()
+            .filter(|segment| self.needs_file(segment, first_entry))
+            .map(super::Segment::file_name)
+            .collect()
+    }
+
     fn tick() -> Command {
         Command::Tick
     }

@@ -40,6 +40,18 @@ pub struct Segment {
     pub object: Option<Object>,
 }
 
+impl Segment {
+    /// Returns the name of the segment. Its file and its objects are named after it.
+    pub fn name(&self) -> String {
+        format!("{:020}-{}", self.last, self.sealed_ms)
+    }
+
+    /// Returns the name of the segment's file.
+    pub fn file_name(&self) -> String {
+        format!("{}.seg", self.name())
+    }
+}
+
 /// A verified copy of a segment in object storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Object {
@@ -104,6 +116,26 @@ impl Broker {
     /// Returns the oldest segment whose file this node has not written yet.
     pub fn first_unwritten(&self) -> Option<&Segment> {
         self.segments.get(self.unwritten.first_key()?)
+    }
+
+    /// Returns whether a segment has messages that are neither in object storage nor readable from
+    /// a log that starts at `first_entry`.
+    pub fn needs_file(&self, segment: &Segment, first_entry: u64) -> bool {
+        let Some(runs) = self.unwritten(segment.last) else {
+            return segment.object.is_none();
+        };
+        let deleted_entries = segment.first..first_entry;
+        if deleted_entries.is_empty() {
+            return false;
+        }
+
+        // Releases without segments have deleted entries that nothing refers to.
+        let queued = runs
+            .iter()
+            .flat_map(|run| &run.records)
+            .map(|record| record.place);
+        let mut places = queued.chain(self.retained_in(segment.last).places);
+        places.any(|place| deleted_entries.contains(&self.oldest_of(place)))
     }
 
     /// Records that this node's file of a segment is durable. This is the only change of the state

@@ -41,7 +41,7 @@ impl Node {
             .group
             .raft()
             .snapshot_meta(index)
-            .filter(|_| index > taken && !busy)
+            .filter(|_| (index > taken || hosted.snapshots.damaged.contains(&index)) && !busy)
         else {
             if !busy {
                 hosted
@@ -110,6 +110,13 @@ impl Node {
                     hosted.group.raft_mut().compact(index, keep);
                 }
             }
+            if let Ok((_, meta)) = &result
+                && hosted.snapshots.damaged.remove(&meta.last.index)
+            {
+                let path = snapshot::path_of(&hosted.snapshots.directory, meta.last.index);
+                self.shared.damage.mark_repaired(&path);
+            }
+            self.discard_replaced_snapshots(hosted);
             std::mem::take(&mut hosted.snapshots.waiting)
         });
         if let Err(error) = &result {

@@ -253,7 +253,10 @@ impl Pass {
                     return Err(error.into());
                 }
                 // A corrupt file must not keep the later ones from being uploaded.
-                Err(error) => result = Err(self.messages.failed_read(error)),
+                Err(error) => {
+                    self.messages.repair_segment(&error).await;
+                    result = Err(self.messages.failed_read(error));
+                }
             }
         }
         result

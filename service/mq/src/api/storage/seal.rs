@@ -47,7 +47,11 @@ impl Messages {
         if !is_due(&mut steps.measured, newest, REPEAT_INTERVAL) {
             return POLL_INTERVAL;
         }
+        let repair_target = self.0.log.truncation_target().await;
         let (points, started) = (self.0.log.truncation_points().await, Instant::now());
+        // A repeated seal changes nothing, but its entry lets an idle log take another snapshot.
+        let repair_seal =
+            repair_target.filter(|target| *target > sealed || points.last() >= Some(&newest));
         let (needs_snapshot, through) = {
             let log = Log {
                 points: &points,
@@ -63,7 +67,7 @@ impl Messages {
             self.usage().log_bytes = (log.bytes)(start + 1..newest + 1);
             (
                 log.needs_snapshot(),
-                log.seal_through().filter(|_| is_enabled),
+                log.seal_through().or(repair_seal).filter(|_| is_enabled),
             )
         };
         let pause =
@@ -86,7 +90,14 @@ impl Messages {
         if !self.read().await || self.0.log.durable_index().await < segment.last {
             return POLL_INTERVAL;
         }
-        let written = self.write_segment(segment).await;
+        let mut written = self.write_segment(segment).await;
+        // This node's entries may be corrupt or deleted, while another member has the file.
+        let is_curable = written
+            .as_ref()
+            .is_err_and(|error| error.kind() != io::ErrorKind::StorageFull);
+        if is_curable && self.0.log.download_attachment(segment.file_name()).await {
+            written = self.write_segment(segment).await;
+        }
         self.usage().is_sealing_failing = written.is_err();
         if let Err(error) = written {
             let segment = segment.last;
@@ -108,6 +119,11 @@ impl Messages {
             let first = segment
                 .first
                 .max(points.first().map_or(0, |start| start + 1));
+            if !store.has(&segment) && state.needs_file(&segment, first) {
+                return Err(io::Error::other(
+                    "the file is missing, and the log starts after its first message",
+                ));
+            }
             // Entries that are not commands, such as changes of membership, are skipped.
             let entries = (first..=segment.last).filter_map(|index| {
                 let entry = log.read(index).transpose()?;

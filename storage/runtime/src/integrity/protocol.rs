@@ -1,0 +1,142 @@
+//! The request with which a member obtains a good copy of an attachment or a snapshot.
+//!
+//! The response names a reader, from which the member downloads as in a snapshot transfer.
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use prost::Message;
+
+use super::checksum::{in_background, problem_of, verify_attachment};
+use crate::node::{Node, Pulled};
+use crate::service::ServiceReply;
+use crate::{attachments, snapshot};
+
+/// Frame class of a [`CopyRequest`].
+pub(crate) const OPEN_COPY: &str = "diwan.OpenCopy";
+/// Timeout of a [`CopyRequest`]. The member verifies its copy before it responds.
+pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Message)]
+pub(super) struct CopyRequest {
+    #[prost(string, tag = "1")]
+    pub(super) group: String,
+    /// Name of the wanted attachment. Without it, the request is for a snapshot.
+    #[prost(string, optional, tag = "2")]
+    pub(super) attachment: Option<String>,
+    /// Index after which the requester's log starts. The snapshot must not end before it.
+    #[prost(uint64, tag = "3")]
+    pub(super) compacted: u64,
+    /// Last index of the requester's log.
+    #[prost(uint64, tag = "4")]
+    pub(super) last: u64,
+    /// Random part of the ID of the requester's cluster.
+    #[prost(fixed64, optional, tag = "5")]
+    pub(super) cluster_id: Option<u64>,
+}
+
+#[derive(Clone, Copy, Message)]
+pub(super) struct CopyResponse {
+    /// ID of the reader, or `None` if the member has no good copy.
+    #[prost(int64, optional, tag = "1")]
+    pub(super) reader: Option<i64>,
+    /// Size of the attachment.
+    #[prost(uint64, tag = "2")]
+    pub(super) bytes: u64,
+    /// Whether the snapshot's state refers to log entries before it.
+    #[prost(bool, tag = "3")]
+    pub(super) needs_entries: bool,
+}
+
+impl Node {
+    /// Handles a [`CopyRequest`]. The requester receives an error if it should try again.
+    pub(crate) fn serve_copy(self: &Rc<Self>, content: &[u8], reply: ServiceReply) {
+        let Ok(request) = CopyRequest::decode(content) else {
+            return self.malformed("invalid request for a copy of a file");
+        };
+
+        self.on_thread_of(&request.group.clone(), move |node| {
+            let node = node.clone();
+            tokio::task::spawn_local(async move {
+                let response = match (node.place_of(&request.group), &request.attachment) {
+                    (None, _) => Some(CopyResponse::default()),
+                    (Some(place), Some(name)) => node.open_attachment(place, name).await,
+                    (Some(place), None) => node.open_snapshot(place, &request).await,
+                };
+                if let Some(response) = response {
+                    reply.send(response.encode_to_vec().into());
+                }
+            });
+        });
+    }
+
+    async fn open_attachment(self: &Rc<Self>, place: usize, name: &str) -> Option<CopyResponse> {
+        let path = attachments::path_of(&self.group_directory(place), name);
+        if !attachments::is_valid(name) || self.shared.damage.get(&path).is_some() {
+            return Some(CopyResponse::default());
+        }
+
+        match in_background(move || verify_attachment(&path, drop)).await {
+            Ok(bytes) => Some(CopyResponse {
+                reader: Some(self.add_reader(place, 0)),
+                bytes,
+                needs_entries: false,
+            }),
+            Err(error) => {
+                problem_of(&error)?;
+                tokio::task::spawn_local(self.clone().repair_attachment(place, name.to_owned()));
+                Some(CopyResponse::default())
+            }
+        }
+    }
+
+    async fn open_snapshot(
+        self: &Rc<Self>,
+        place: usize,
+        request: &CopyRequest,
+    ) -> Option<CopyResponse> {
+        let status = self.status(&request.group)?;
+        if request.cluster_id.is_some()
+            && request.cluster_id != status.cluster_id.map(|id| id.random)
+        {
+            return Some(CopyResponse::default());
+        }
+
+        let (index, needs_entries) = self.with_group(place, |hosted| {
+            let snapshots = &hosted.snapshots;
+            let oldest = snapshots
+                .indexes()
+                .find(|index| *index >= request.compacted);
+            let needs_entries = snapshots.keeps_entries && oldest > Some(status.compacted.index);
+            if oldest.is_none() || needs_entries {
+                // A later request then finds a snapshot that is complete without the log.
+                self.request_truncation(place, hosted, request.compacted.min(status.applied));
+            }
+
+            let usable = oldest.filter(|index| !needs_entries || *index <= request.last);
+            usable.map(|index| (index, needs_entries))
+        })?;
+
+        let reader = self.add_reader(place, index);
+        let is_intact = self.clone().verify_snapshot(place, index).await;
+        is_intact.then_some(CopyResponse {
+            reader: Some(reader),
+            bytes: 0,
+            needs_entries,
+        })
+    }
+
+    /// Lets other members download a group's attachments and its snapshot at `index`.
+    pub(crate) fn add_reader(&self, place: usize, index: u64) -> i64 {
+        let reader = self.next_reader.replace(self.next_reader.get() + 1);
+        let pulled = Pulled {
+            group: place,
+            path: snapshot::path_of(&self.group_directory(place), index),
+            index,
+            used: Instant::now(),
+        };
+
+        self.readers.borrow_mut().insert(reader, pulled);
+        reader
+    }
+}

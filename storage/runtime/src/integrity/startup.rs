@@ -1,0 +1,331 @@
+//! Repairs the snapshots of a node before its groups start.
+//!
+//! A group can start from any snapshot that does not end before the start of its log, because all
+//! snapshots hold committed state. Its term, its vote and its entries are kept.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use diwan_jraft::{GetFileRequest, Message, SNAPSHOT_META_FILE, SnapshotFiles};
+use diwan_raft::{Configuration, ErrorCode, LogId, PeerId, SnapshotMeta, Start};
+use diwan_replica::{store, wire};
+use diwan_wal::{OsFile, Reader, Recovery};
+use prost::Message as _;
+
+use super::checksum::problem_of;
+use super::damage::{Damage, DamageKind, DamageList};
+use super::protocol::{CopyRequest, CopyResponse, OPEN_COPY, OPEN_TIMEOUT};
+use crate::cli_client::{CliClient, CliError};
+use crate::error::{FetchError, StartError};
+use crate::group::GroupOptions;
+use crate::peers::node_of;
+use crate::service::ServiceError;
+use crate::snapshot::{self, DATA_FILE, DataFile, Source};
+use crate::start::{NodeOptions, group_id};
+
+const CHUNK_BYTES: i64 = 1 << 20;
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The stored data of a group that has not started yet.
+pub(crate) struct StoredGroup<'a> {
+    pub(crate) options: &'a GroupOptions,
+    pub(crate) directory: PathBuf,
+    pub(crate) reader: Reader<OsFile>,
+    pub(crate) recovery: &'a Recovery,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum DownloadError {
+    #[error("it has no suitable snapshot")]
+    NoCopy,
+    #[error("invalid response: {0}")]
+    Response(#[from] prost::DecodeError),
+    #[error(transparent)]
+    Request(#[from] ServiceError),
+    #[error(transparent)]
+    Chunk(#[from] CliError),
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// Deletes damaged snapshots, and downloads one for each group that cannot start without it. A
+/// group that cannot be repaired is left unchanged, so that loading it reports the damage.
+pub(crate) fn repair_snapshots(
+    options: &NodeOptions,
+    groups: &[StoredGroup<'_>],
+    damage: &DamageList,
+) -> Result<(), StartError> {
+    let Some(timeout) = options.snapshot_repair_timeout else {
+        return Ok(());
+    };
+
+    for group in groups.iter().filter(|group| !group.options.snapshot_files) {
+        let failed = |error| StartError::Io {
+            what: format!(
+                "cannot replace the corrupt or missing snapshot in {}",
+                group.directory.display()
+            ),
+            error,
+        };
+        let (newest_intact, mut damaged) = group.inspect(damage).map_err(failed)?;
+
+        if newest_intact < group.compacted().index {
+            let mut members: BTreeSet<_> = groups.iter().flat_map(StoredGroup::members).collect();
+            members.remove(&node_of(&options.id));
+            if members.is_empty() {
+                return Ok(());
+            }
+
+            tracing::warn!(
+                group = group.options.name,
+                "the snapshot is corrupt or missing; requesting one from the other members"
+            );
+            let index = group.download(options, &members, timeout).map_err(failed)?;
+            if damaged.is_empty() || damaged.remove(&index) {
+                damage.mark_repaired(&snapshot::path_of(&group.directory, index));
+            }
+        }
+
+        for index in damaged {
+            snapshot::remove(&group.directory, index).map_err(failed)?;
+            damage.mark_repaired(&snapshot::path_of(&group.directory, index));
+        }
+    }
+    Ok(())
+}
+
+/// Lists the snapshot after which the log of a group that keeps its entries starts, even if it is
+/// missing. The running node then replaces it, and offers no later snapshot in its place.
+pub(crate) fn add_missing_base(start: &Start, older: &mut Vec<SnapshotMeta>) {
+    let Some(newest) = &start.snapshot else {
+        return;
+    };
+    let compacted = start.log.compacted;
+
+    if newest.last.index > start.log.last {
+        // The log is about to be reset to the newest snapshot.
+        older.clear();
+    } else if compacted.index > 0 && older.first().unwrap_or(newest).last.index > compacted.index {
+        let base = SnapshotMeta {
+            last: compacted,
+            configuration: newest.configuration.clone(),
+        };
+        older.insert(0, base);
+    }
+}
+
+impl StoredGroup<'_> {
+    fn compacted(&self) -> LogId {
+        let (compacted, _) = self.reader.bounds(group_id(&self.options.name));
+        LogId {
+            term: compacted.term,
+            index: compacted.index,
+        }
+    }
+
+    /// Returns the index of the newest intact snapshot, or 0, and those of the damaged ones.
+    fn inspect(&self, damage: &DamageList) -> io::Result<(u64, BTreeSet<u64>)> {
+        let mut newest_intact = 0;
+        let mut damaged = BTreeSet::new();
+
+        for index in snapshot::stored_indexes(&self.directory)?.into_iter().rev() {
+            // The start reads only the lists of earlier snapshots. The scrub verifies their data.
+            let verified = if newest_intact == 0 {
+                snapshot::check(&self.directory, index)
+            } else {
+                snapshot::read_meta(&self.directory, index).map(drop)
+            };
+            let Err(error) = verified else {
+                newest_intact = newest_intact.max(index);
+                continue;
+            };
+
+            damage.report(&Damage {
+                owner: self.options.name.clone(),
+                file: snapshot::path_of(&self.directory, index),
+                kind: DamageKind::Snapshot,
+                problem: problem_of(&error).ok_or(error)?,
+            });
+            damaged.insert(index);
+        }
+        Ok((newest_intact, damaged))
+    }
+
+    /// Recovers the group's Raft state as far as that is possible without a snapshot's data.
+    fn raft_state(&self) -> Result<Start, store::StoreError> {
+        let indexes = snapshot::stored_indexes(&self.directory).unwrap_or_default();
+        let listed = indexes
+            .iter()
+            .rev()
+            .find_map(|index| snapshot::read_meta(&self.directory, *index).ok());
+        let substitute = SnapshotMeta {
+            last: self.compacted(),
+            configuration: listed
+                .map_or_else(|| self.options.initial.clone(), |meta| meta.configuration),
+        };
+
+        store::start(
+            &self.reader,
+            group_id(&self.options.name),
+            &self.recovery.groups,
+            Some(substitute),
+        )
+    }
+
+    fn members(&self) -> Vec<PeerId> {
+        let state = self.raft_state().unwrap_or_default();
+        let members = state.members().map(Configuration::members);
+        members.iter().flatten().map(node_of).collect()
+    }
+
+    /// Downloads a snapshot from one of `members`, and returns its index.
+    fn download(
+        &self,
+        options: &NodeOptions,
+        members: &BTreeSet<PeerId>,
+        timeout: Duration,
+    ) -> io::Result<u64> {
+        let state = self.raft_state().map_err(io::Error::other)?;
+        let mut download = SnapshotDownload {
+            client: CliClient::new(OPEN_TIMEOUT, options.token.clone(), options.tls.as_ref())?,
+            request: CopyRequest {
+                group: self.options.name.clone(),
+                attachment: None,
+                compacted: state.log.compacted.index,
+                last: state.log.last,
+                cluster_id: state.hard_state.identity.final_id().map(|id| id.random),
+            },
+            directory: self.directory.clone(),
+            log: self.reader.clone(),
+        };
+
+        // The caller's thread may belong to another runtime, which cannot be nested.
+        let run = move || {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?;
+            runtime.block_on(download.try_members(members, timeout))
+        };
+        std::thread::scope(|scope| scope.spawn(run).join())
+            .map_err(|_| io::Error::other("the download thread exited unexpectedly"))?
+    }
+}
+
+struct SnapshotDownload {
+    client: CliClient,
+    request: CopyRequest,
+    directory: PathBuf,
+    log: Reader<OsFile>,
+}
+
+impl SnapshotDownload {
+    async fn try_members(
+        &mut self,
+        members: &BTreeSet<PeerId>,
+        timeout: Duration,
+    ) -> io::Result<u64> {
+        let started = Instant::now();
+        loop {
+            let mut failures = Vec::new();
+            for member in members {
+                match self.try_member(member).await {
+                    Ok(index) => return Ok(index),
+                    Err(error) => failures.push(format!("{member}: {error}")),
+                }
+            }
+
+            if started.elapsed() >= timeout {
+                return Err(io::Error::other(format!(
+                    "no member has supplied one ({}). Start the other members, and then start \
+                     this node again",
+                    failures.join("; ")
+                )));
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn try_member(&mut self, member: &PeerId) -> Result<u64, DownloadError> {
+        let response = self
+            .client
+            .call(member, OPEN_COPY, &self.request.encode_to_vec())
+            .await?;
+        let response = CopyResponse::decode(response.await?)?;
+        let reader = response.reader.ok_or(DownloadError::NoCopy)?;
+
+        let mut list = Vec::new();
+        self.copy_file(member, reader, SNAPSHOT_META_FILE, &mut list)
+            .await?;
+        let files = SnapshotFiles::read(list.into()).map_err(FetchError::from)?;
+        let wanted = snapshot::our_checksum(&files).ok_or(DownloadError::NoCopy)?;
+        let meta =
+            wire::snapshot_meta_in(&files.meta.unwrap_or_default()).map_err(FetchError::from)?;
+
+        let index = meta.last.index;
+        let is_in_log = self.log.term(group_id(&self.request.group), index) == Some(meta.last.term);
+        if index < self.request.compacted || (response.needs_entries && !is_in_log) {
+            return Err(DownloadError::NoCopy);
+        }
+
+        let temporary = snapshot::begin(&self.directory, index, Source::Fetched)?;
+        let mut data = DataFile::create(&temporary)?;
+        self.copy_file(member, reader, DATA_FILE, &mut data).await?;
+        let checksum = data.sync()?;
+        let found = snapshot::text_of(checksum);
+        if found != wanted {
+            return Err(FetchError::Checksum { wanted, found }.into());
+        }
+
+        if snapshot::path_of(&self.directory, index).exists() {
+            snapshot::remove(&self.directory, index)?;
+        }
+        snapshot::finish_data(&self.directory, &meta, checksum, Source::Fetched)?;
+        Ok(index)
+    }
+
+    async fn copy_file(
+        &mut self,
+        member: &PeerId,
+        reader: i64,
+        name: &str,
+        out: &mut impl Write,
+    ) -> Result<(), DownloadError> {
+        let mut offset = 0;
+        loop {
+            let request = Message::GetFileRequest(GetFileRequest {
+                reader_id: reader,
+                filename: name.to_owned(),
+                count: CHUNK_BYTES,
+                offset,
+                read_partly: Some(true),
+            });
+            let chunk = match self.client.ask(member, &request).await? {
+                Message::GetFileResponse(chunk) => chunk,
+                other => return Err(FetchError::Unexpected(other.class()).into()),
+            };
+
+            if let Some(error) = chunk.error_response {
+                let code = error.error_code;
+                if code != ErrorCode::Again.number() {
+                    let message = error.error_message.unwrap_or_default();
+                    return Err(FetchError::Refused { code, message }.into());
+                }
+                tokio::time::sleep(RETRY_INTERVAL).await;
+                continue;
+            }
+
+            out.write_all(&chunk.data)?;
+            if chunk.eof {
+                return Ok(());
+            }
+            if chunk.data.is_empty() {
+                return Err(FetchError::EmptyPiece.into());
+            }
+            offset += i64::try_from(chunk.data.len()).unwrap_or(CHUNK_BYTES);
+        }
+    }
+}
