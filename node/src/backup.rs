@@ -1,5 +1,6 @@
 //! `GET /backup`, which streams a backup of this node. `diwan backup` calls this route.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -30,6 +31,8 @@ const BUSY_ENTRIES: u64 = 10;
 /// Read rate of a backup while the node is busy, in bytes per second. The limit leaves disk and CPU
 /// capacity for clients.
 const BUSY_BYTES_PER_S: f64 = 32e6;
+/// Time for the client to receive the reason for a failure, before its connection is aborted.
+const ABORT_DELAY: Duration = Duration::from_secs(1);
 
 /// The file in the data directory that has the time of the last complete backup.
 const COMPLETED_FILE: &str = "last-backup";
@@ -55,6 +58,8 @@ pub(crate) struct Backups {
     /// Name of the external log store, if the node uses one.
     pub(crate) engine: Option<String>,
     pub(crate) version: &'static str,
+    /// The cluster-wide settings.
+    pub(crate) settings: Arc<BTreeMap<String, String>>,
     pub(crate) is_running: Arc<AtomicBool>,
 }
 
@@ -86,7 +91,6 @@ impl Backups {
         let (tell, mut pieces) = mpsc::channel(WAITING_MAX);
         let thread = std::thread::Builder::new().name("backup".to_owned());
         let started = thread.spawn(move || {
-            let _is_running = is_running;
             let archives = self.archives.lock();
             let archives = archives.unwrap_or_else(PoisonError::into_inner).clone();
             let began = diwan_clock::unix_time().as_millis();
@@ -96,6 +100,7 @@ impl Backups {
                         node: self.name,
                         program: self.version.to_owned(),
                         began_ms: u64::try_from(began).unwrap_or(u64::MAX),
+                        settings: Arc::unwrap_or_clone(self.settings),
                     },
                     node: self.node,
                     logs: groups,
@@ -109,6 +114,7 @@ impl Backups {
                 let out = BufWriter::with_capacity(1 << 20, pieces);
                 diwan_backup::write(&source, out)
             });
+            drop(is_running);
             match written {
                 Ok(total) => {
                     tracing::info!(bytes = total.bytes, "backup completed");
@@ -118,6 +124,7 @@ impl Backups {
                 }
                 Err(error) => {
                     tracing::warn!(%error, "backup aborted");
+                    std::thread::sleep(ABORT_DELAY);
                     let _ = tell.blocking_send(Err(error));
                 }
             }
@@ -161,7 +168,11 @@ fn traces(data: &std::path::Path) -> io::Result<Vec<(String, PathBuf)>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
-        if let (Ok(name), true) = (entry.file_name().into_string(), entry.path().is_file()) {
+        let is_segment = entry
+            .path()
+            .extension()
+            .is_some_and(|extension| extension == "spans");
+        if let (Ok(name), true) = (entry.file_name().into_string(), is_segment) {
             files.push((format!("observe/{name}"), entry.path()));
         }
     }

@@ -31,6 +31,7 @@ mod ports;
 mod probe;
 pub mod raft_client;
 pub mod raft_operation;
+mod repair;
 mod role_cluster;
 mod role_ports;
 mod roles;
@@ -42,7 +43,7 @@ mod summary;
 mod transport;
 
 pub use diwan_role::settings::ConfigError;
-pub use roles::{ROLES, after_restore, all_logs, external_logs, roles_without};
+pub use roles::{ROLES, after_restore, all_logs, external_logs, machine_with_files, roles_without};
 pub use run::{ServeError, end_of_input, run};
 pub use settings::help as settings_help;
 pub use settings::{Overrides, security};

@@ -2,6 +2,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod engine;
+mod integrity;
 
 use diwan_metrics::Readings;
 use diwan_raft::Role;
@@ -201,6 +202,7 @@ pub(crate) fn read(node: &NodeMetrics, connections: Option<Connections>, reading
     for one in &node.groups {
         group(one, readings);
     }
+    integrity::read(node.integrity, readings);
     disk("wal", &node.disk, readings);
     if let Some(entries) = &node.entries_disk {
         disk("entries", entries, readings);

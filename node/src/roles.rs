@@ -1,7 +1,10 @@
 //! The table of roles.
 
 use bytes::Bytes;
+use diwan_log::StateMachine;
+use diwan_mq::state::Broker;
 use diwan_role::RoleDescriptor;
+use diwan_service_host::State;
 
 /// The roles that a node can have.
 pub static ROLES: [&RoleDescriptor; 10] = [
@@ -48,4 +51,10 @@ pub fn roles_without(logs: &[&str]) -> Vec<&'static str> {
 pub fn after_restore(log: &str) -> Option<Bytes> {
     let role = ROLES.iter().find(|role| role.logs.contains(&log))?;
     Some(role.after_restore?(diwan_call::now_ns() / 1_000_000))
+}
+
+/// Creates an empty state machine for `log`, if its state refers to attached files.
+pub fn machine_with_files(log: &str) -> Option<Box<dyn StateMachine>> {
+    let is_queue = diwan_mq::role::ROLE.logs.contains(&log);
+    is_queue.then(|| State::with_signals(Broker::default(), None, drop).machine())
 }

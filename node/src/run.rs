@@ -70,6 +70,7 @@ impl ServeError {
                 | DirectoryError::NoNode(_)
                 | DirectoryError::HasLogs(_)
                 | DirectoryError::HalfCopied(_) => 6,
+                DirectoryError::CorruptIdentity(_) => 7,
                 DirectoryError::Io { .. } => 8,
             },
             Self::Start(error) if error.is_disk_full() => 8,
@@ -95,6 +96,9 @@ pub fn run(arguments: &Overrides, version: &'static str) -> Result<(), ServeErro
     };
     crate::logging::init(level, settings.log.format)
         .map_err(|error| ServeError::Config(ConfigError(format!("log.level: {error}"))))?;
+    if !settings.restored.is_empty() {
+        tracing::warn!(keys = ?settings.restored, "using settings from the restored backup; add them to the settings of all members");
+    }
     limits::apply(&settings.limits);
     ports::check_own_address(&settings)?;
     if arguments.rename {
@@ -221,6 +225,8 @@ async fn serve(
     let listen = SocketAddr::new(host, node_name.port());
     let changed = audit.at(settings.listen.unwrap_or(listen)).changed("raft");
     let (tls, node_tls) = (settings.tls.clone(), settings.security.tls.clone());
+    let scrub = crate::repair::scrub_options(&settings.storage);
+    let backed_up_settings = Arc::new(settings.shared.0.clone());
     let engine_name = settings.engine_at.as_ref().map(ToString::to_string);
     let (node, logs) = match settings.engine_at.take() {
         None => (start_node(settings, clock, groups)?, None),
@@ -257,6 +263,7 @@ async fn serve(
     clock::serve(&node);
     process.clone().serve(&node);
     node.on_change(move |from, what, is_done| changed(from, None, what, is_done));
+    crate::repair::start(&own, &node, &storage, scrub).map_err(io("starting the scrub"))?;
     let certificate = certificate::End::default();
     if let Some(used) = node_tls {
         tokio::spawn(certificate::keep(tls, used, certificate.clone()));
@@ -284,6 +291,7 @@ async fn serve(
             data: own.data.clone(),
             archives: storage.archives.clone(),
             engine: engine_name,
+            settings: backed_up_settings,
             version,
             is_running: Default::default(),
         },
@@ -409,6 +417,7 @@ fn start_node(
     let mut options = NodeOptions::new(settings.node, settings.data);
     options.members_only = members_only;
     options.entries_thread = true;
+    options.snapshot_repair_timeout = Some(crate::repair::SNAPSHOT_TIMEOUT);
     options.listen = settings.listen;
     options.clock = clock;
     options.token = settings.security.token;

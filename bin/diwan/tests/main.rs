@@ -38,6 +38,7 @@ mod operations;
 mod recovery;
 mod reference;
 mod registry;
+mod repair;
 mod saga;
 mod saga_bindings;
 mod server;

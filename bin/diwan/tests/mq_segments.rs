@@ -42,7 +42,7 @@ fn start_queue_only(builder: NodeBuilder, root: &Path, host: &str) -> Node {
         .start_on_host(&root.join(host), host)
 }
 
-fn connect(node: &Node) -> Client {
+pub fn connect(node: &Node) -> Client {
     node.wait_for_ok("GET /mq/v1/topics", "");
     let stream = wait_for_listener((&*node.host, 10911));
     stream.set_read_timeout(Some(3 * wait_timeout())).unwrap();
@@ -66,7 +66,7 @@ fn wait_for_success(
 }
 
 /// Sends one message per number. The unique ID keeps a repeated send from being stored twice.
-fn send(node: &Node, numbers: std::ops::Range<u16>) {
+pub fn send(node: &Node, numbers: std::ops::Range<u16>) {
     let mut client = connect(node);
     for number in numbers {
         let properties = format!("UNIQ_KEY\u{1}{number:032X}\u{2}KEYS\u{1}key{number}\u{2}");
@@ -76,7 +76,7 @@ fn send(node: &Node, numbers: std::ops::Range<u16>) {
     }
 }
 
-fn assert_has(node: &Node, count: u8) {
+pub fn assert_has(node: &Node, count: u8) {
     let mut client = connect(node);
     for number in 0..count {
         let offset = number.to_string();
@@ -96,7 +96,7 @@ fn metric(metrics: &str, name: &str) -> f64 {
 }
 
 #[track_caller]
-fn wait_for_metric(node: &Node, name: &str, is_wanted: impl Fn(f64) -> bool) {
+pub fn wait_for_metric(node: &Node, name: &str, is_wanted: impl Fn(f64) -> bool) {
     // A request to a store that does not respond fails only after its retries.
     eventually_within(6 * wait_timeout(), name, || {
         let value = metric(&node.wait_for_ok("GET /metrics", ""), name);
@@ -104,7 +104,7 @@ fn wait_for_metric(node: &Node, name: &str, is_wanted: impl Fn(f64) -> bool) {
     });
 }
 
-fn files(node: &Node) -> Vec<PathBuf> {
+pub fn files(node: &Node) -> Vec<PathBuf> {
     let entries = fs::read_dir(node.data.join("groups/mq/attached"));
     let paths = entries.into_iter().flatten().map(|it| it.unwrap().path());
     let mut files: Vec<_> = paths

@@ -132,6 +132,7 @@ pub(crate) fn effective(settings: &Settings, arguments: &Overrides) -> Effective
                         () if std::env::var_os(&variable).is_some() => variable,
                         () if std::env::var_os(&of_table).is_some() => of_table,
                         () if of(&file).is_some() => file_name.clone().unwrap_or_default(),
+                        () if settings.restored.contains(&full) => "restored backup".to_owned(),
                         () if settings.implied.contains(&full) => "[security]".to_owned(),
                         () if arguments.host.is_some() => "--host".to_owned(),
                         () => "host".to_owned(),

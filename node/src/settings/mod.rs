@@ -2,6 +2,7 @@
 
 pub mod help;
 mod host;
+mod restored;
 pub(crate) mod shared;
 
 use std::collections::BTreeSet;
@@ -73,7 +74,10 @@ pub(crate) struct Settings {
     pub(crate) transport: Transport,
     /// Keys whose default was changed by the `[security]` table, as `table.key`.
     pub(crate) implied: BTreeSet<String>,
+    /// Keys whose default comes from a restored backup, as `table.key`.
+    pub(crate) restored: BTreeSet<String>,
     pub(crate) wal: Wal,
+    pub(crate) storage: Storage,
     pub(crate) limits: Limits,
     /// All roles, each with its settings if it is enabled.
     pub(crate) roles: Vec<(&'static RoleDescriptor, Option<Box<dyn Role>>)>,
@@ -109,6 +113,7 @@ section! { File {
     log: Log = Log::default(),
     raft: Raft = Raft::default(),
     wal: Wal = Wal::default(),
+    storage: Storage = Storage::default(),
     limits: Limits = Limits::default(),
     cluster: Cluster = Cluster::default(),
     tls: Tls = Tls::default(),
@@ -256,6 +261,14 @@ section! { Wal {
     segment_bytes: u32 = 64 << 20,
 } }
 
+section! { Storage {
+    /// time between two passes of the scrub, which verifies the checksums of the stored files; 0
+    /// turns the scrub off
+    scrub_interval_s: u64 = 24 * 3_600,
+    /// maximum rate at which the scrub reads files
+    scrub_bytes_per_second: u64 = 16 << 20,
+} }
+
 section! { Limits {
     /// maximum number of connections to the node port
     connections_max: usize = 20_000,
@@ -292,11 +305,12 @@ section! { Tls {
 
 /// The node's own settings tables and their keys, excluding those of roles. The first entry is the
 /// top level of the file.
-const TABLES: [(&str, Keys); 14] = [
+const TABLES: [(&str, Keys); 15] = [
     ("", File::KEYS),
     ("log", Log::KEYS),
     ("raft", Raft::KEYS),
     ("wal", Wal::KEYS),
+    ("storage", Storage::KEYS),
     ("limits", Limits::KEYS),
     ("cluster", Cluster::KEYS),
     ("tls", Tls::KEYS),
@@ -361,6 +375,15 @@ impl Settings {
         let mut table: Table = toml::from_str(text).map_err(malformed)?;
         // Logins decide which ports `host` moves off loopback, so their defaults come first.
         let implied = transport::add_defaults(&mut table, &file.security);
+        // systemd passes a service's state directory in this variable.
+        let of_service = || std::env::var_os("STATE_DIRECTORY").map(PathBuf::from);
+        let data = arguments
+            .data
+            .clone()
+            .or(file.data.take())
+            .or_else(of_service);
+        let data = data.unwrap_or_else(|| "diwan-data".into());
+        let restored = restored::add_defaults(&mut table, &data)?;
         let host = arguments.host.or(file.host);
         let kept_local = match host {
             None => Vec::new(),
@@ -373,7 +396,7 @@ impl Settings {
             Some(host) => host::add(&mut table, host),
         };
         let completed;
-        let text = if host.is_some() || !implied.is_empty() {
+        let text = if host.is_some() || !implied.is_empty() || !restored.is_empty() {
             completed = table.to_string();
             file = toml::from_str(&completed).map_err(malformed)?;
             &completed
@@ -381,10 +404,6 @@ impl Settings {
             text
         };
         let wrong = |what: &dyn fmt::Display| ConfigError(what.to_string());
-        // systemd passes a service's state directory in this variable.
-        let of_service = || std::env::var_os("STATE_DIRECTORY").map(PathBuf::from);
-        let data = arguments.data.clone().or(file.data).or_else(of_service);
-        let data = data.unwrap_or_else(|| "diwan-data".into());
         let node = match (&arguments.node, &file.node) {
             (Some(node), _) => node.clone(),
             (None, Some(node)) => node.parse().map_err(|error| wrong(&error))?,
@@ -480,6 +499,18 @@ impl Settings {
             1 << 30,
         )?;
         within("archive.entries_max", file.archive.entries_max, 1, 1 << 40)?;
+        within(
+            "storage.scrub_interval_s",
+            file.storage.scrub_interval_s,
+            0,
+            1 << 30,
+        )?;
+        within(
+            "storage.scrub_bytes_per_second",
+            file.storage.scrub_bytes_per_second,
+            1 << 20,
+            1 << 40,
+        )?;
         within("limits.stop_ms", file.limits.stop_ms, 0, 600_000)?;
         within("engine.lease_ms", file.engine.lease_ms, 100, 600_000)?;
         within("engine.timeout_ms", file.engine.timeout_ms, 50, 600_000)?;
@@ -541,6 +572,7 @@ impl Settings {
         Ok(Self {
             transport,
             implied,
+            restored,
             given,
             table,
             shared,
@@ -557,6 +589,7 @@ impl Settings {
             log: file.log,
             raft: file.raft,
             wal: file.wal,
+            storage: file.storage,
             limits: file.limits,
             roles,
             archive: file.archive,

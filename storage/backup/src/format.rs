@@ -4,6 +4,7 @@
 //! Each checksum is the CRC-32C of all parts so far. This detects parts that are missing, reordered
 //! or taken from another backup. Integers are big-endian.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
@@ -48,6 +49,16 @@ pub enum BackupError {
         /// End offset of the part.
         to: u64,
     },
+    /// The node could not complete the backup, for the given reason.
+    #[error("the node aborted the backup: {0}")]
+    Aborted(String),
+    /// Files that a log needs are missing or corrupt. Each item describes one.
+    #[error(
+        "the backup is incomplete: {}. Use another backup, or restore the remaining data with \
+         `diwan restore --accept-loss`",
+        .0.join(", ")
+    )]
+    Incomplete(Vec<String>),
     /// A part is invalid, of an unknown kind or out of order.
     #[error("the backup is corrupt at byte {at}: {what}")]
     Malformed {
@@ -68,6 +79,8 @@ pub struct Head {
     pub program: String,
     /// Start time of the backup, in milliseconds since the Unix epoch.
     pub began_ms: u64,
+    /// The cluster-wide settings in TOML syntax, by their dotted names. A secret is a digest.
+    pub settings: BTreeMap<String, String>,
 }
 
 /// Header of one log. Its snapshot, entries and archive records follow in that order.
@@ -82,6 +95,9 @@ pub(crate) struct Log {
     /// Index and term of the last entry.
     pub(crate) last: (u64, u64),
     pub(crate) has_archive: bool,
+    /// Names of the attachments that the state needs. Earlier releases did not write this list.
+    #[serde(default)]
+    pub(crate) required_files: Option<Vec<String>>,
 }
 
 /// Summary of a backup's content.
@@ -98,6 +114,9 @@ pub struct Total {
     pub files: u64,
     /// Total payload size, excluding framing.
     pub bytes: u64,
+    /// Description of each missing or corrupt file. The reader of a backup determines them.
+    #[serde(skip)]
+    pub defects: Vec<String>,
 }
 
 /// A log entry. `command` is `None` for entries other than commands.
@@ -119,6 +138,8 @@ pub(crate) enum Part {
     File(String),
     Data(Bytes),
     End(Total),
+    /// The last part of a backup that has failed, with the reason.
+    Aborted(String),
 }
 
 const HEAD: u8 = 1;
@@ -129,6 +150,7 @@ const ENDED: u8 = 5;
 const FILE: u8 = 6;
 const DATA: u8 = 7;
 const END: u8 = 8;
+const ABORTED: u8 = 9;
 
 impl Part {
     pub(crate) fn encode(&self) -> (u8, Bytes) {
@@ -160,6 +182,7 @@ impl Part {
             }
             Self::File(path) => (FILE, Bytes::copy_from_slice(path.as_bytes())),
             Self::Data(data) => (DATA, data.clone()),
+            Self::Aborted(reason) => (ABORTED, Bytes::copy_from_slice(reason.as_bytes())),
             Self::End(total) => (END, json(serde_json::to_vec(total))),
         }
     }
@@ -190,9 +213,23 @@ impl Part {
             })?),
             FILE => Self::File(path(content)?),
             DATA => Self::Data(content),
+            ABORTED => Self::Aborted(String::from_utf8_lossy(&content).into_owned()),
             END => Self::End(object(&content)?),
             other => return Err(format!("unknown part kind {other}")),
         })
+    }
+}
+
+/// Encodes archive records as in a backup.
+pub fn encode_records(records: Vec<Record>) -> Bytes {
+    Part::Ended(records).encode().1
+}
+
+/// Decodes the output of [`encode_records`].
+pub fn decode_records(content: Bytes) -> Option<Vec<Record>> {
+    match Part::decode(ENDED, content) {
+        Ok(Part::Ended(records)) => Some(records),
+        _ => None,
     }
 }
 

@@ -9,7 +9,7 @@ use crate::format::{Entry, Head, Log, Part, Total, Writer};
 /// Checks that arbitrary bytes never cause a panic, either as a whole backup or as the content of a
 /// part with a valid checksum.
 pub fn fuzz_backup(data: &[u8]) {
-    let _ = crate::verify(data);
+    let _ = crate::verify(data, |_| None);
     if let Some((kind, content)) = data.split_first() {
         let _ = Part::decode(*kind, Bytes::copy_from_slice(content));
     }

@@ -11,13 +11,17 @@
 //! - Each log is copied after a read barrier. Any member can serve the backup, and it contains
 //!   every write acknowledged before it started.
 
+mod attachments;
 mod format;
 pub mod fuzz;
 mod read;
 mod restore;
+mod settings;
 mod write;
 
-pub use format::{BackupError, Head, Total};
+pub use attachments::MachineFactory;
+pub use format::{BackupError, Head, Total, decode_records, encode_records};
 pub use read::verify;
-pub use restore::{RestoreError, restore};
+pub use restore::{RestoreError, RestoreOptions, restore};
+pub use settings::{SETTINGS_FILE, restored_settings};
 pub use write::{Source, write};

@@ -2,6 +2,7 @@
 
 use std::io::Read;
 
+use crate::attachments::{AttachmentCheck, MachineFactory};
 use crate::format::{BackupError, Entry, Head, Log, Part, Reader, Total};
 
 /// Consumer of the content of a backup.
@@ -20,6 +21,7 @@ pub(crate) trait Sink {
 /// header and the summary.
 pub(crate) fn read<S: Sink>(
     input: impl Read,
+    machines: MachineFactory,
     begin: impl FnOnce(&Head) -> Result<S, S::Error>,
 ) -> Result<(S, Head, Total), S::Error> {
     let mut reader = Reader::begin(input)?;
@@ -34,6 +36,7 @@ pub(crate) fn read<S: Sink>(
     // Index of the last entry read from the current log, and the index at which that log must end.
     let mut entries = None::<(u64, u64)>;
     let mut in_file = false;
+    let mut attachments = AttachmentCheck::new(machines);
     loop {
         let at = reader.at;
         let part = reader.part()?;
@@ -41,7 +44,11 @@ pub(crate) fn read<S: Sink>(
         if ends_log && entries.take().is_some_and(|(read, last)| read != last) {
             return Err(wrong(at, "log entries are missing").into());
         }
+        attachments
+            .observe(&part)
+            .map_err(|error| wrong(at, &format!("a log cannot be replayed: {error}")))?;
         match part {
+            Part::Aborted(reason) => return Err(BackupError::Aborted(reason).into()),
             Part::Log(log) => {
                 if log.after.0 > log.last.0 {
                     return Err(wrong(at, "a log ends before its snapshot").into());
@@ -69,7 +76,8 @@ pub(crate) fn read<S: Sink>(
                 sink.file(&path)?;
             }
             Part::Data(data) if in_file => sink.data(&data)?,
-            Part::End(total) => {
+            Part::End(mut total) => {
+                total.defects = attachments.defects();
                 reader.end()?;
                 return Ok((sink, head, total));
             }
@@ -103,12 +111,15 @@ impl Sink for Nowhere {
     }
 }
 
-/// Reads a whole backup and verifies all checksums.
+/// Reads a whole backup and verifies all checksums, and that it has each file that its logs need.
 ///
 /// # Errors
 ///
 /// Fails if the input is not a backup or is corrupt. The error gives the offset.
-pub fn verify(input: impl Read) -> Result<(Head, Total), BackupError> {
-    let (_, head, total) = read(input, |_| Ok(Nowhere))?;
+pub fn verify(input: impl Read, machines: MachineFactory) -> Result<(Head, Total), BackupError> {
+    let (_, head, total) = read(input, machines, |_| Ok(Nowhere))?;
+    if !total.defects.is_empty() {
+        return Err(BackupError::Incomplete(total.defects));
+    }
     Ok((head, total))
 }

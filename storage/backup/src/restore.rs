@@ -12,6 +12,7 @@ use diwan_log::provider::{Envelope, Kind};
 use diwan_raft::{Configuration, Entry as RaftEntry, LogId, Payload, PeerId, SnapshotMeta};
 use diwan_runtime::{NewSnapshot, StartError, Stopped, is_half_copied};
 
+use crate::attachments::MachineFactory;
 use crate::format::{BackupError, Entry, Head, Log, Total};
 use crate::read::{Sink, read};
 
@@ -44,11 +45,23 @@ pub enum RestoreError {
     Node(String),
 }
 
+/// Options of a restore.
+#[derive(Clone, Copy)]
+pub struct RestoreOptions<'a> {
+    /// Name of the restored node. The default is the name in the backup.
+    pub node: Option<&'a PeerId>,
+    /// Returns, for a log name, a command to append. That command tells the state machine that its
+    /// state is an old copy and that clients may have seen later changes.
+    pub last_command: LastCommand,
+    /// The state machines of the logs that have attachments.
+    pub machines: MachineFactory,
+    /// Whether to restore a backup that has [defects](Total::defects).
+    pub accepts_loss: bool,
+}
+
 /// Restores a backup into the empty directory `path`.
 ///
-/// The node becomes the only member of a new cluster. It keeps the name from the backup unless
-/// `node` is given. `last_command` returns, for a log name, a command to append. That command tells
-/// the state machine that its state is an old copy and that clients may have seen later changes.
+/// The node becomes the only member of a new cluster.
 ///
 /// # Errors
 ///
@@ -56,11 +69,15 @@ pub enum RestoreError {
 pub fn restore(
     input: impl Read,
     path: &Path,
-    node: Option<&PeerId>,
-    last_command: LastCommand,
+    options: RestoreOptions<'_>,
 ) -> Result<(PeerId, Head, Total), RestoreError> {
-    let began = |head: &Head| Restoring::begin(path, node, head, last_command);
-    let (mut restoring, head, total) = read(input, began)?;
+    let began = |head: &Head| Restoring::begin(path, options.node, head, options.last_command);
+    let (mut restoring, head, total) = read(input, options.machines, began)?;
+    if !total.defects.is_empty() && !options.accepts_loss {
+        return Err(BackupError::Incomplete(total.defects).into());
+    }
+
+    crate::settings::store(path, &head.settings).map_err(restoring.io())?;
     restoring.end_log()?;
     restoring.end_file()?;
     restoring.stopped.finish()?;

@@ -3,16 +3,19 @@
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use diwan_archive::{Archive, ArchiveError, Record};
 use diwan_raft::Payload;
-use diwan_runtime::{CopyError, LogCopy, NodeHandle};
+use diwan_runtime::{CopyError, LogCopy, NodeHandle, attachment_directory};
 
 use crate::format::{Entry, Head, Log, PART_BYTES, Part, Total, Writer};
 
 /// Maximum time to wait for a group to elect a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time to wait for the repair of a snapshot or an archive.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Data to include in a backup.
 pub struct Source {
@@ -35,6 +38,11 @@ pub(crate) enum WriteError {
     Copy(#[from] CopyError),
     #[error(transparent)]
     Archive(#[from] ArchiveError),
+    #[error(
+        "an archive was damaged and lacks records. Back up another member, or accept their loss \
+         by deleting {0}"
+    )]
+    ArchiveIncomplete(PathBuf),
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -44,8 +52,8 @@ pub(crate) enum WriteError {
 ///
 /// # Errors
 ///
-/// Fails if a log has no leader, or if the disk or `out` fails. The output then lacks its last part
-/// and is rejected as a backup.
+/// Fails if a log has no leader, a damaged file cannot be repaired, or the disk or `out` fails. The
+/// output then lacks its last part and is rejected as a backup.
 pub fn write(source: &Source, out: impl Write) -> io::Result<Total> {
     write_all(source, out).map_err(|error| match error {
         WriteError::Io(error) => error,
@@ -54,6 +62,13 @@ pub fn write(source: &Source, out: impl Write) -> io::Result<Total> {
 }
 
 fn write_all(source: &Source, out: impl Write) -> Result<Total, WriteError> {
+    for log in &source.logs {
+        source.node.prepare_copy(log, REPAIR_TIMEOUT)?;
+    }
+    for (_, archive) in &source.archives {
+        wait_for_intact_archive(archive)?;
+    }
+
     // Capture all logs first, so that they reflect nearly the same moment however long the writing
     // takes.
     let mut logs = Vec::new();
@@ -62,45 +77,72 @@ fn write_all(source: &Source, out: impl Write) -> Result<Total, WriteError> {
     }
     let mut writer = Writer::begin(out)?;
     writer.part(&Part::Head(source.head.clone()))?;
+    let written = write_content(&mut writer, source, logs);
+
+    let last_part = match &written {
+        Ok(total) => Part::End(total.clone()),
+        Err(error) => Part::Aborted(error.to_string()),
+    };
+    let finished = writer.part(&last_part).and_then(|()| writer.finish());
+    let total = written?;
+    finished?;
+    Ok(total)
+}
+
+fn wait_for_intact_archive(archive: &Archive) -> Result<(), WriteError> {
+    archive.verify()?;
+
+    let started = Instant::now();
+    while let Some(file) = archive.damaged_file() {
+        if started.elapsed() > REPAIR_TIMEOUT {
+            return Err(WriteError::ArchiveIncomplete(file));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+fn write_content(
+    writer: &mut Writer<impl Write>,
+    source: &Source,
+    logs: Vec<LogCopy>,
+) -> Result<Total, WriteError> {
     let mut total = Total::default();
     // A log with attachments stays captured until they are written, which keeps them from being
     // deleted.
     let mut attached = Vec::new();
     for mut log in logs {
         let archive = source.archives.iter().find(|(name, _)| *name == log.group);
-        write_log(&mut writer, &mut log, archive.is_some(), &mut total)?;
+        write_log(writer, &mut log, archive.is_some(), &mut total)?;
         if let Some((_, archive)) = archive {
-            write_ended(&mut writer, &log, archive, &mut total)?;
+            write_ended(writer, &log, archive, &mut total)?;
         }
         attached.extend(log.keeps_entries.then_some(log));
     }
     for log in attached {
-        for file in log.attachments()? {
-            write_file(&mut writer, &file, &mut total)?;
+        let directory = attachment_directory(&log.group);
+        for name in log.attachment_names()? {
+            if let Some(file) = log.open_attachment(&source.node, &name)? {
+                total.bytes += write_file(writer, format!("{directory}/{name}"), file)?;
+            }
         }
     }
-    for file in &source.files {
-        let is_written = write_file(&mut writer, file, &mut total)?;
-        total.files += u64::from(is_written);
+    for (name, path) in &source.files {
+        let file = match File::open(path) {
+            // Retention has deleted the file in the meantime.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            opened => opened?,
+        };
+        total.bytes += write_file(writer, name.clone(), file)?;
+        total.files += 1;
     }
-    writer.part(&Part::End(total.clone()))?;
-    writer.finish()?;
     Ok(total)
 }
 
-/// Writes a file. Returns false if retention has deleted it in the meantime.
-fn write_file(
-    writer: &mut Writer<impl Write>,
-    (name, path): &(String, PathBuf),
-    total: &mut Total,
-) -> io::Result<bool> {
-    let mut file = match File::open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-        opened => opened?,
-    };
-    writer.part(&Part::File(name.clone()))?;
-    total.bytes += pieces(&mut file, |data| writer.part(&Part::Data(data.into())))?;
-    Ok(true)
+/// Writes a file, and returns its size.
+fn write_file(writer: &mut Writer<impl Write>, name: String, mut file: File) -> io::Result<u64> {
+    writer.part(&Part::File(name))?;
+    pieces(&mut file, |data| writer.part(&Part::Data(data.into())))
 }
 
 /// Reads `input` to the end and passes it to `each` in chunks. Returns the total number of bytes.
@@ -133,6 +175,7 @@ fn write_log(
         after: (log.after.index, log.after.term),
         last: (log.last.index, log.last.term),
         has_archive,
+        required_files: Some(log.required_files.iter().cloned().collect()),
     }))?;
     if let Some(mut state) = log.state.take() {
         total.bytes += pieces(&mut *state, |data| writer.part(&Part::State(data.into())))?;
@@ -184,5 +227,8 @@ fn write_ended(
         }
         Ok::<(), WriteError>(())
     })?;
+    if let Some(file) = archive.damaged_file() {
+        return Err(WriteError::ArchiveIncomplete(file));
+    }
     Ok(flush(&mut batch)?)
 }

@@ -1,5 +1,6 @@
 //! `diwan backup` and `diwan restore`.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -9,7 +10,8 @@ use std::process::ExitCode;
 use clap::Args;
 use diwan_admin::node::BackupQuery;
 use diwan_admin_client::{Address, Request};
-use diwan_backup::{Head, Total};
+use diwan_backup::{BackupError, Head, RestoreOptions, Total};
+use diwan_node::machine_with_files;
 use diwan_objects::{Bucket, Location};
 use diwan_raft::PeerId;
 use diwan_terminal::time::format_time;
@@ -23,7 +25,7 @@ use crate::options::admin_address;
 pub(super) struct Backup {
     /// File or s3://BUCKET/KEY to write, or to read with --verify; `-` is standard output or standard input
     file: PathBuf,
-    /// Read an existing backup and verify all its checksums
+    /// Read an existing backup and verify its checksums and that no file is missing
     #[arg(long)]
     verify: bool,
     /// Include the traces that this node stores
@@ -48,6 +50,9 @@ pub(super) struct Restore {
     /// Name of the restored node; the default is the name of the node that was backed up
     #[arg(long, value_name = "IP:PORT")]
     node: Option<PeerId>,
+    /// Restore even if segments of the queue are corrupt or missing; their messages are lost
+    #[arg(long)]
+    accept_loss: bool,
     /// Print the summary as JSON
     #[arg(long)]
     json: bool,
@@ -59,7 +64,7 @@ impl Run for Backup {
     fn run(self) -> Result<ExitCode> {
         let file = self.file.display();
         if self.verify {
-            let summary = diwan_backup::verify(open("Verifying", &self.file)?)?;
+            let summary = diwan_backup::verify(open("Verifying", &self.file)?, machine_with_files)?;
             let line = format!("OK: all checksums of {file} match.");
             println!("{}", describe(&line, summary, self.json));
         } else if self.file == Path::new("-") {
@@ -113,27 +118,38 @@ impl Backup {
             .or(Err("the upload of the backup crashed"))??;
         downloaded?;
         upload.finish()?;
-        Ok(diwan_backup::verify(open("Verifying", &self.file)?)?)
+        Ok(diwan_backup::verify(
+            open("Verifying", &self.file)?,
+            machine_with_files,
+        )?)
     }
 
     /// Copies the node's backup stream to `out`, and verifies it on another thread.
     fn download(&self, mut out: impl Write) -> Result<(Head, Total)> {
         let (reader, mut copy) = io::pipe()?;
-        let verifier = std::thread::spawn(move || diwan_backup::verify(io::BufReader::new(reader)));
+        let verifier = std::thread::spawn(move || {
+            diwan_backup::verify(io::BufReader::new(reader), machine_with_files)
+        });
         let query = BackupQuery {
             traces: self.traces.to_string(),
         };
         let request = Request::new(diwan_http::Method::GET, "/backup", &[]).query(&query);
         let bar = progress::bytes("Backing up", None);
-        crate::block_on(request.stream(&self.admin, move |chunk| {
+        let received = crate::block_on(request.stream(&self.admin, move |chunk| {
             bar.inc(chunk.len() as u64);
             // The pipe closes early only if the verifier has found an error, which is reported below.
             let _ = copy.write_all(&chunk);
             out.write_all(&chunk).and_then(|()| out.flush())
-        }))??;
+        }))?;
         let verified = verifier
             .join()
             .or(Err("the verification of the backup crashed"))?;
+
+        // The node closes the connection after it has sent the reason for a failure.
+        if let Err(error @ BackupError::Aborted(_)) = verified {
+            return Err(error.into());
+        }
+        received?;
         Ok(verified.map_err(|error| format!("{error}; see the node's log for the cause"))?)
     }
 }
@@ -142,13 +158,27 @@ impl Run for Restore {
     const ABOUT: &'static str = "Create a data directory from a backup, for a new cluster";
 
     fn run(self) -> Result<ExitCode> {
-        let (input, name) = (open("Restoring", &self.file)?, self.node.as_ref());
+        let options = RestoreOptions {
+            node: self.node.as_ref(),
+            last_command: diwan_node::after_restore,
+            machines: machine_with_files,
+            accepts_loss: self.accept_loss,
+        };
         let (node, head, total) =
-            diwan_backup::restore(input, &self.data, name, diwan_node::after_restore)?;
+            diwan_backup::restore(open("Restoring", &self.file)?, &self.data, options)?;
+
+        for defect in &total.defects {
+            eprintln!("warning: {defect}");
+        }
+        let settings_note = if head.settings.is_empty() {
+            "This backup has no settings. Use the old settings file, or the default retention may delete data."
+        } else {
+            "The settings above are the defaults of this data directory. Set secrets and mq.tier again."
+        };
         let data = self.data.display();
         let line = format!(
-            "Restored {node} as the only member of a new cluster.\nStart it with `diwan server \
-             --data {data}`, and add --host IP to serve clients on other hosts."
+            "Restored {node} as the only member of a new cluster.\n{settings_note}\nStart it with \
+             `diwan server --data {data}`, and add --host IP to serve clients on other hosts."
         );
         println!("{}", describe(&line, (head, total), self.json));
         Ok(ExitCode::SUCCESS)
@@ -189,11 +219,20 @@ fn open(label: &str, path: &Path) -> Result<Box<dyn Read>> {
 fn describe(result: &str, (head, total): (Head, Total), is_json: bool) -> String {
     let logs = Vec::from_iter(total.logs.iter().map(|(log, _)| log.as_str()));
     let missing = diwan_node::roles_without(&logs);
+    let settings: BTreeMap<&str, &str> = head
+        .settings
+        .iter()
+        .map(|(key, value)| {
+            let is_secret = value.starts_with("sha256:");
+            (key.as_str(), if is_secret { "(secret)" } else { value })
+        })
+        .collect();
     if is_json {
         let summary = json!({
             "node": head.node, "started_ms": head.began_ms, "bytes": total.bytes,
             "log_entries": total.entries, "archived_records": total.ended,
             "trace_files": total.files, "logs": logs, "missing_roles": missing,
+            "settings": settings,
         });
         return format!("{summary:#}");
     }
@@ -207,6 +246,10 @@ fn describe(result: &str, (head, total): (Head, Total), is_json: bool) -> String
         total.files
     );
     text += &columns!(for (log, index) in &total.logs; "LOG" => log, "LAST INDEX" => index);
+    if !settings.is_empty() {
+        text += "\n";
+        text += &columns!(for (key, value) in &settings; "SETTING" => key, "VALUE" => value);
+    }
     if !missing.is_empty() {
         text += &format!(
             "\nNot included, because they were off on that node: {}\n",

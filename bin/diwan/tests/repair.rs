@@ -1,0 +1,390 @@
+//! Detection and repair of corrupt and missing files, on nodes and in backups.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use diwan_rocketmq::codes::{request, response};
+use diwan_testkit::{
+    Cluster, Node, NodeBuilder, decode_output, eventually, free_host, wait_for_leader,
+};
+
+use crate::mq::pull;
+use crate::mq_segments::{assert_has, connect, files as segments, send, wait_for_metric};
+use crate::support::{diwan, node_builder};
+
+const DAMAGED: &str = "diwan_storage_damaged_files";
+const REPAIRS: &str = "diwan_storage_repairs_total";
+const ITEM: &str = "/config/v1/items/public/group/item";
+/// Number of messages that fill two segments, after which the queue's log is truncated.
+const MESSAGES: u8 = 72;
+
+/// Describes a node with one role. A `scrub_interval_s` of 0 leaves detection to the other checks.
+fn builder(role: &str, scrub_interval_s: u32) -> NodeBuilder {
+    let roles = [
+        "registry", "tx", "saga", "job", "quota", "observe", "metrics", "config", "mq", "db",
+    ];
+    let others = roles.into_iter().filter(|other| *other != role);
+    node_builder()
+        .stable_leader()
+        .args(others.map(|other| format!("--no-{other}")))
+        .env("DIWAN__RAFT__SNAPSHOT_KEEP_ENTRIES", 0)
+        .env("DIWAN__STORAGE__SCRUB_INTERVAL_S", scrub_interval_s)
+}
+
+fn start(root: &Path, builder: NodeBuilder) -> Node {
+    let host = free_host();
+    builder.start_on_host(&root.join(&host), &host)
+}
+
+fn flip_at(path: &Path, offset: u64) {
+    let file = File::options().read(true).write(true).open(path).unwrap();
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, offset).unwrap();
+    file.write_all_at(&[byte[0] ^ 4], offset).unwrap();
+}
+
+fn flip(path: &Path) {
+    flip_at(path, fs::metadata(path).unwrap().len() / 2);
+}
+
+fn delete(path: &Path) {
+    fs::remove_file(path).unwrap();
+}
+
+fn compacted(node: &Node, log: &str) -> u64 {
+    node.get(&format!("/raft/{log}"))["compacted"]
+        .as_u64()
+        .unwrap()
+}
+
+/// Returns the snapshot after which a log starts.
+fn base_snapshot(node: &Node, log: &str) -> PathBuf {
+    node.data.join(format!(
+        "groups/{log}/snapshot-{:020}",
+        compacted(node, log)
+    ))
+}
+
+fn fill_queue(nodes: &[Node]) {
+    nodes[0].wait_for_upgrade();
+    send(&nodes[wait_for_leader(nodes, "mq")], 0..MESSAGES.into());
+    for node in nodes {
+        eventually("a truncated log", || compacted(node, "mq") > 30);
+    }
+}
+
+/// Publishes enough releases for the first ones to be archived, and truncates the logs.
+fn fill_config(nodes: &[Node]) {
+    nodes[0].wait_for_upgrade();
+    for number in 1..=15 {
+        let body = format!(r#"{{"content": "release {number:02}"}}"#);
+        nodes[0].wait_for_ok(&format!("PUT {ITEM}"), &body);
+    }
+
+    for node in nodes {
+        node.wait_for_text(&format!("GET {ITEM}"), "release 15");
+        eventually("a truncated log", || {
+            node.http("POST /raft/config/snapshot", "");
+            compacted(node, "config") > 0
+        });
+    }
+}
+
+#[track_caller]
+fn wait_for_repairs(node: &Node, count: u32) {
+    wait_for_metric(node, REPAIRS, |repairs| repairs >= f64::from(count));
+    wait_for_metric(node, DAMAGED, |files| files < 1.0);
+}
+
+/// Runs a command without a node, and returns its exit code and all of its output.
+fn run(arguments: &[&str]) -> (i32, String) {
+    let (code, stdout, stderr) = decode_output(diwan().args(arguments).output().unwrap());
+    (code, stdout + &stderr)
+}
+
+#[test]
+fn the_queue_is_repaired_from_any_member() {
+    let root = tempfile::tempdir().unwrap();
+    let mut nodes = Cluster::start(root.path(), 3, |_| builder("mq", 0));
+    fill_queue(&nodes);
+    let leader_index = wait_for_leader(&nodes, "mq");
+    nodes.swap(0, leader_index);
+    let leader = &nodes[0];
+    let oldest = &segments(leader)[0];
+
+    // The read that finds the damage succeeds.
+    flip_at(oldest, 1_000);
+    let (pulled, _) = connect(leader).ask(request::PULL_MESSAGE, &pull("0", "0"), b"");
+    assert_eq!(pulled.code, response::SUCCESS, "{:?}", pulled.remark);
+    wait_for_repairs(leader, 1);
+
+    delete(oldest);
+    wait_for_repairs(leader, 2);
+
+    // A new member gets good copies, although the leader has not noticed its damage yet.
+    flip(oldest);
+    flip(&base_snapshot(leader, "mq").join("data"));
+    let joiner = start(root.path(), builder("mq", 0).args(["--join"]));
+    eventually("the new member", || {
+        let result = leader.cli(&["cluster", "add", &joiner.id]);
+        (result.0 == 0).then_some(()).ok_or(result)
+    });
+    assert_has(&joiner, MESSAGES);
+    wait_for_metric(&joiner, DAMAGED, |files| files < 1.0);
+
+    // A stopped member loses all of its snapshots and segments.
+    let follower = &mut nodes[1];
+    follower.kill();
+    fs::remove_dir_all(follower.data.join("groups/mq")).unwrap();
+    follower.restart();
+    wait_for_repairs(follower, 3);
+    assert_has(follower, MESSAGES);
+}
+
+/// Rewrites the parts of a backup with valid checksums. `edit` returns false to omit a part.
+fn edit_backup(backup: &[u8], mut edit: impl FnMut(u8, &mut Vec<u8>) -> bool) -> Vec<u8> {
+    let (name, mut rest) = backup.split_at("DIWAN BACKUP 1\n".len());
+    let mut edited = name.to_vec();
+    let mut checksum = 0;
+
+    while let Some(&kind) = rest.first() {
+        let length = u32::from_be_bytes(rest[1..5].try_into().unwrap()) as usize;
+        let mut content = rest[5..][..length].to_vec();
+        rest = &rest[length + 9..];
+
+        if edit(kind, &mut content) {
+            let length = u32::try_from(content.len()).unwrap().to_be_bytes();
+            let part = [&[kind][..], &length, &content].concat();
+            checksum = crc32c::crc32c_append(checksum, &part);
+            edited.extend(part);
+            edited.extend(checksum.to_be_bytes());
+        }
+    }
+    edited
+}
+
+/// Asserts that damaged variants of a good backup are rejected, and leaves one of them at `path`.
+fn assert_damage_is_rejected(path: &str, segment: &str) {
+    const LOG: u8 = 2;
+    const FILE: u8 = 6;
+    const DATA: u8 = 7;
+
+    let current = fs::read(path).unwrap();
+    let without_list = edit_backup(&current, |kind, content| {
+        if kind == LOG {
+            *content = String::from_utf8_lossy(content)
+                .replace("required_files", "unknown")
+                .into();
+        }
+        true
+    });
+    let without_files = |backup| edit_backup(backup, |kind, _| kind != FILE && kind != DATA);
+    let flipped = edit_backup(&without_list, |kind, content| {
+        content[0] ^= u8::from(kind == DATA);
+        true
+    });
+
+    for (backup, expected_code, expected) in [
+        (&without_list, 0, "OK".to_owned()),
+        (&flipped, 1, format!("{segment} is corrupt")),
+        (
+            &without_files(&without_list),
+            1,
+            format!("{segment} is missing"),
+        ),
+        (&without_files(&current), 1, format!("{segment} is missing")),
+    ] {
+        fs::write(path, backup).unwrap();
+        let (code, output) = run(&["backup", "--verify", path]);
+        assert!(
+            code == expected_code && output.contains(&expected),
+            "{expected}: {output}"
+        );
+    }
+}
+
+#[test]
+fn a_backup_is_complete_or_names_the_damaged_segment() {
+    let root = tempfile::tempdir().unwrap();
+    let nodes = [start(root.path(), builder("mq", 5))];
+    fill_queue(&nodes);
+    let [node] = nodes;
+    let backup = root.path().join("backup").display().to_string();
+    let oldest = &segments(&node)[0];
+    let name = oldest.file_name().unwrap().to_str().unwrap();
+
+    // A single node replaces its snapshot without another member.
+    flip(&base_snapshot(&node, "mq").join("data"));
+    node.cli_ok(&["backup", &backup]);
+    wait_for_repairs(&node, 1);
+
+    let intact = fs::read(oldest).unwrap();
+    for damage in [flip, delete] {
+        damage(oldest);
+        wait_for_metric(&node, DAMAGED, |files| files > 0.0);
+        let (code, _, error) = node.cli(&["backup", &backup]);
+        assert!(code == 1 && error.contains(name), "{error}");
+    }
+    fs::write(oldest, intact).unwrap();
+    wait_for_metric(&node, DAMAGED, |files| files < 1.0);
+    drop(node);
+
+    assert_damage_is_rejected(&backup, name);
+    let data = root.path().join("restored").display().to_string();
+    let (code, output) = run(&["restore", &backup, "--data", &data]);
+    assert!(code == 1 && output.contains(name), "{output}");
+    let (code, output) = run(&["restore", &backup, "--data", &data, "--accept-loss"]);
+    assert!(code == 0 && output.contains(name), "{output}");
+}
+
+#[test]
+fn a_snapshot_is_replaced_while_running_and_at_the_start() {
+    let root = tempfile::tempdir().unwrap();
+    let mut nodes = Cluster::start(root.path(), 3, |_| builder("config", 1));
+    fill_config(&nodes);
+    let node = &mut nodes[0];
+
+    flip(&base_snapshot(node, "config").join("data"));
+    wait_for_repairs(node, 1);
+
+    for (file, damage) in [
+        ("data", flip as fn(&Path)),
+        ("list", flip),
+        ("data", delete),
+    ] {
+        node.stop();
+        for snapshot in fs::read_dir(node.data.join("groups/config")).unwrap() {
+            damage(&snapshot.unwrap().path().join(file));
+        }
+        node.restart();
+
+        node.wait_for_text(&format!("GET {ITEM}"), "release 15");
+        wait_for_repairs(node, 1);
+    }
+}
+
+fn flip_first_release(archive: &Path) {
+    let bytes = fs::read(archive).unwrap();
+    for (offset, window) in (0..).zip(bytes.windows(10)) {
+        if window == b"release 01" {
+            flip_at(archive, offset);
+        }
+    }
+}
+
+#[test]
+fn an_archive_is_set_aside_and_copied_from_the_other_members() {
+    let root = tempfile::tempdir().unwrap();
+    let mut nodes = Cluster::start(root.path(), 3, |_| builder("config", 1));
+    fill_config(&nodes);
+    let node = &mut nodes[0];
+    let archive = node.data.join("archive/config.redb");
+    let first_release = format!("GET {ITEM}/releases/1");
+
+    for damage in [flip_first_release, delete] {
+        node.kill();
+        damage(&archive);
+        node.restart();
+        wait_for_repairs(node, 1);
+        node.wait_for_text(&first_release, "release 01");
+
+        damage(&archive);
+        wait_for_repairs(node, 2);
+        node.wait_for_text(&first_release, "release 01");
+    }
+    assert!(node.data.join("archive/config.redb.replaced").exists());
+}
+
+#[test]
+fn damage_to_the_log_and_the_identity_is_never_silent() {
+    let root = tempfile::tempdir().unwrap();
+    let mut node = start(root.path(), builder("config", 1));
+    node.wait_for_ready();
+    let identity = node.data.join("node");
+    let log = node.data.join("wal/00000001.segment");
+
+    flip(&identity);
+    wait_for_repairs(&node, 1);
+
+    flip_at(&log, 8_200);
+    wait_for_metric(&node, DAMAGED, |files| files > 0.0);
+    node.kill();
+
+    let assert_rejected = |reason: &str| {
+        let mut rejected = builder("config", 1).start_on_host(&node.data, &node.host);
+        assert_eq!(rejected.wait_for_exit().code(), Some(7));
+        assert!(rejected.log().contains(reason) && rejected.log().contains("diwan cluster remove"));
+    };
+    assert_rejected("no valid batch");
+
+    // Without any of its files, the log would look like a new one.
+    for entry in fs::read_dir(node.data.join("wal")).unwrap() {
+        let path = entry.unwrap().path();
+        if path
+            .extension()
+            .is_some_and(|extension| extension == "segment")
+        {
+            delete(&path);
+        }
+    }
+    assert_rejected("the end of the log is missing");
+
+    flip(&identity);
+    assert_rejected("node is corrupt");
+}
+
+#[test]
+fn lost_and_corrupt_samples_are_reported_and_stop_nothing() {
+    let root = tempfile::tempdir().unwrap();
+    let mut node = start(root.path(), builder("metrics", 0));
+    let store = node.data.join("metrics");
+    eventually("a tracked file", || {
+        store.join(".expected/00000001.wal").exists()
+    });
+
+    node.kill();
+    delete(&store.join("00000001.wal"));
+    fs::write(store.join("00000000-00000000.block"), [1; 100]).unwrap();
+    node.restart();
+    node.wait_for_ready();
+    wait_for_metric(&node, DAMAGED, |files| files > 1.0);
+
+    delete(&store.join("00000001.wal.missing"));
+    delete(&store.join("00000000-00000000.corrupt"));
+    wait_for_metric(&node, DAMAGED, |files| files < 1.0);
+}
+
+#[test]
+fn a_restored_node_keeps_the_retention_of_its_backup() {
+    let root = tempfile::tempdir().unwrap();
+    let node = start(
+        root.path(),
+        builder("mq", 0).env("DIWAN__MQ__KEEP_HOURS", 2_160),
+    );
+    node.wait_for_ready();
+    let backup = root.path().join("backup").display().to_string();
+    node.cli_ok(&["backup", &backup]);
+
+    let assert_retention = |(code, output): (i32, String), expected: &str| {
+        let line = output.lines().find(|line| line.contains("mq.keep_hours"));
+        assert!(
+            code == 0 && line.is_some_and(|line| line.contains(expected)),
+            "{output}"
+        );
+    };
+    let data = root.path().join("restored").display().to_string();
+    let check = ["server", "--check-config", "--data", &data];
+    assert_retention(run(&["restore", &backup, "--data", &data]), "2160");
+    assert_retention(run(&check), "2160");
+
+    let settings = root.path().join("diwan.toml").display().to_string();
+    fs::write(&settings, "mq.keep_hours = 4321").unwrap();
+    assert_retention(
+        run(&[&check[..], &["--config", &settings]].concat()),
+        "4321",
+    );
+
+    flip(&Path::new(&data).join("restored-settings"));
+    assert_eq!(run(&check).0, 2);
+}
