@@ -1,5 +1,5 @@
 # The built-in alerts of a node. A separate Prometheus can load this file too.
-# docs/operations.md explains how to respond to each alert.
+# docs/troubleshooting.md explains how to respond to each alert.
 groups:
   - name: diwan
     rules:
@@ -26,6 +26,41 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, so the node rejects writes"
+      - alert: DiwanDiskHung
+        expr: diwan_node_disk_hung == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} does not finish its writes"
+      - alert: DiwanMemberStalled
+        expr: max(diwan_cluster_stalled_members) > 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "A member has stopped storing new entries, so the cluster tolerates fewer failures"
+      - alert: DiwanFilesDamaged
+        expr: diwan_storage_damaged_files > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has corrupt or missing files that it cannot repair"
+      - alert: DiwanNodeCutOff
+        expr: diwan_node_cut_off == 1
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} makes no progress with a majority and sends its clients away"
+      - alert: DiwanNodeFenced
+        expr: diwan_node_fenced == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is still running, but is no longer a member of the cluster"
+      - alert: DiwanSettingsDiffer
+        expr: max(diwan_cluster_settings_differences) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The members have different retention, login or name settings"
       - alert: DiwanContradiction
         expr: increase(diwan_raft_two_leaders_total[10m]) + increase(diwan_raft_committed_conflicts_total[10m]) + increase(diwan_raft_followers_lost_log_total[10m]) > 0
         labels: { severity: critical }

@@ -15,7 +15,7 @@ use axum::middleware::{from_fn_with_state, map_request_with_state};
 use axum::response::{IntoResponse as _, Response};
 use diwan_net::admission::CLIENT_CONNECTIONS;
 use diwan_net::{Binding, Listener, PortPolicy};
-use diwan_role::{AuditHook, Listeners, PathRewrite, RoleError, Task};
+use diwan_role::{AuditHook, Listeners, PathRewrite, RoleError, Task, unless_suspended};
 use tokio::sync::Mutex;
 use tower::ServiceExt as _;
 
@@ -91,6 +91,7 @@ impl RolePorts {
     ) -> io::Result<SocketAddr> {
         let mut ports = self.all.lock().await;
         let policy = self.transport.policy(key);
+        let router = unless_suspended(policy.clone(), router);
         if let Some(SharedPort {
             sites, bindings, ..
         }) = ports.get_mut(&addr)

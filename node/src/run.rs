@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use crate::admin::nodes::Process;
+use crate::cluster::monitor::{Enforcement, Monitor};
 use crate::console_link::ConsoleLink;
 use crate::meta::{Meta, Registers};
 use crate::role_ports::RolePorts;
@@ -228,6 +229,7 @@ async fn serve(
     let scrub = crate::repair::scrub_options(&settings.storage);
     let backed_up_settings = Arc::new(settings.shared.0.clone());
     let engine_name = settings.engine_at.as_ref().map(ToString::to_string);
+    let monitored_settings = settings.shared.clone();
     let (node, logs) = match settings.engine_at.take() {
         None => (start_node(settings, clock, groups)?, None),
         Some(address) => {
@@ -249,6 +251,7 @@ async fn serve(
         data: storage.data.clone(),
         segment_bytes,
         cluster: Arc::new(role_cluster::NodeCluster(node.clone())),
+        view: Arc::default(),
         ports: ports.clone(),
         registry: storage.registry.clone(),
         config: Arc::default(),
@@ -268,11 +271,18 @@ async fn serve(
     if let Some(used) = node_tls {
         tokio::spawn(certificate::keep(tls, used, certificate.clone()));
     }
+
+    let enforcement = Enforcement::new(own.view.clone(), transport.clone(), own.users.clone());
+    let monitor = Monitor::start(node.clone(), &own.data, monitored_settings, enforcement).await;
+    let monitor = monitor.map_err(io("starting the disk probe"))?;
+
     tracing::info!(node = %node_name, data = %own.data.display(), %admin_at, group, "started");
     let stopping = Arc::new(AtomicBool::new(false));
     let administration = admin::Admin {
         node: node.clone(),
         cluster: own.cluster.clone(),
+        monitor,
+        view: own.view.clone(),
         meta_group: group,
         registers,
         logs: logs.clone(),

@@ -16,14 +16,36 @@ pub struct Security {
     pub tls: Option<NodeTls>,
 }
 
+/// The use of TLS between nodes. Nodes with neighbouring modes can form a cluster, and a node
+/// without TLS is a neighbour of the first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum TlsMode {
+    Offered,
+    Preferred,
+    Required,
+}
+
 /// Maximum size of the cluster token file.
 const TOKEN_FILE_BYTES_MAX: u64 = 4096;
 
 impl Security {
     pub(crate) fn load(cluster: &Cluster, tls: &Tls) -> Result<Self, ConfigError> {
-        let token = cluster.token_file.as_deref().map(token);
+        let token = match (&cluster.token_file, &cluster.accepted_token_file) {
+            (None, None) => None,
+            (Some(path), None) => Some(token("cluster.token_file", path)?),
+            (Some(path), Some(accepted_path)) => {
+                let accepted = token("cluster.accepted_token_file", accepted_path)?;
+                Some(token("cluster.token_file", path)?.also_accepting(accepted))
+            }
+            (None, Some(_)) => {
+                let message = "cluster.accepted_token_file requires cluster.token_file";
+                return Err(ConfigError(message.to_owned()));
+            }
+        };
+
         Ok(Self {
-            token: token.transpose()?,
+            token,
             tls: node_tls(tls)?,
         })
     }
@@ -32,14 +54,16 @@ impl Security {
 /// Returns true if the node port would bypass a configured login, because that port authenticates
 /// its peers neither by a token nor by their certificates.
 pub(crate) fn bypasses_login(settings: &Settings) -> bool {
-    let has_mutual_tls = settings.security.tls.is_some() && settings.tls.require_client_certificate;
+    let has_mutual_tls = settings.security.tls.is_some()
+        && settings.tls.require_client_certificate
+        && settings.tls.mode == TlsMode::Required;
     login::has_credentials(settings) && settings.security.token.is_none() && !has_mutual_tls
 }
 
-fn token(path: &Path) -> Result<ClusterToken, ConfigError> {
-    let secret = secret("cluster.token_file", path, TOKEN_FILE_BYTES_MAX)?;
+fn token(key: &str, path: &Path) -> Result<ClusterToken, ConfigError> {
+    let secret = secret(key, path, TOKEN_FILE_BYTES_MAX)?;
     ClusterToken::new(secret.trim_ascii())
-        .map_err(|error| ConfigError(format!("cluster.token_file = {path:?}: {error}")))
+        .map_err(|error| ConfigError(format!("{key} = {path:?}: {error}")))
 }
 
 pub(crate) fn node_tls(tls: &Tls) -> Result<Option<NodeTls>, ConfigError> {
@@ -60,6 +84,11 @@ pub(crate) fn node_tls(tls: &Tls) -> Result<Option<NodeTls>, ConfigError> {
         }
     };
     let built = NodeTls::from_files(certificate, key, ca, tls.require_client_certificate);
+    let built = built.map(|node_tls| match tls.mode {
+        TlsMode::Offered => node_tls.accepting_plaintext().dialing_plaintext(),
+        TlsMode::Preferred => node_tls.accepting_plaintext(),
+        TlsMode::Required => node_tls,
+    });
     built.map(Some).map_err(|error| {
         let name = match &error {
             TlsError::File { path, .. } => files
@@ -92,7 +121,9 @@ mod tests {
             let _ = fs::remove_file(&path);
             fs::write(&path, content).unwrap();
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
-            token(&path).map(drop).map_err(|error| error.0)
+            token("cluster.token_file", &path)
+                .map(drop)
+                .map_err(|error| error.0)
         };
         assert_eq!(read("0123456789abcdef\n", 0o600), Ok(()));
         assert_eq!(read("0123456789abcdef\n", 0o440), Ok(()));
@@ -119,6 +150,7 @@ mod tests {
                 key,
                 ca,
                 require_client_certificate: true,
+                mode: TlsMode::Required,
             };
             node_tls(&tls).map(drop).map_err(|error| error.0)
         };

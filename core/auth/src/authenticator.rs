@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use diwan_clock::unix_seconds;
@@ -48,6 +49,7 @@ struct Cache {
 #[derive(Default)]
 struct Inner {
     store: SetOnce<Box<dyn UserStore>>,
+    is_suspended: AtomicBool,
     throttle: Throttle,
     cache: Mutex<Cache>,
     /// The token that was issued for a name and password, by their keyed hash. Clients of HTTP's
@@ -58,7 +60,10 @@ struct Inner {
 
 /// Authenticates the users of a [`UserStore`]. All ports of a node share one. It is cheap to clone.
 #[derive(Clone, Default)]
-pub struct Authenticator(Arc<Inner>);
+pub struct Authenticator {
+    inner: Arc<Inner>,
+    fallback: Option<Arc<Users>>,
+}
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -67,17 +72,41 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Authenticator {
     /// Connects the store. Until then, every login fails with [`AuthError::Unavailable`].
     pub fn attach(&self, store: impl UserStore + 'static) {
-        let is_first = self.0.store.set(Box::new(store)).is_ok();
+        let is_first = self.inner.store.set(Box::new(store)).is_ok();
         debug_assert!(is_first, "a node has one user store");
     }
 
     /// Waits until the store is attached, and returns it.
     pub async fn store(&self) -> &dyn UserStore {
-        &**self.0.store.wait().await
+        &**self.inner.store.wait().await
+    }
+
+    /// Returns a handle that uses `users` until the store is attached.
+    #[must_use]
+    pub fn with_fallback(&self, users: Option<Arc<Users>>) -> Self {
+        Self {
+            inner: self.inner.clone(),
+            fallback: users,
+        }
+    }
+
+    /// While suspended, every password and token fails with [`AuthError::Unavailable`].
+    pub fn set_suspended(&self, is_suspended: bool) {
+        self.inner.is_suspended.store(is_suspended, Relaxed);
+    }
+
+    fn current_users(&self) -> Result<Arc<Users>, AuthError> {
+        if self.inner.is_suspended.load(Relaxed) {
+            return Err(AuthError::Unavailable);
+        }
+        match self.attached() {
+            Ok(store) => Ok(store.users()),
+            Err(error) => self.fallback.clone().ok_or(error),
+        }
     }
 
     fn attached(&self) -> Result<&dyn UserStore, AuthError> {
-        let store = self.0.store.get().ok_or(AuthError::Unavailable)?;
+        let store = self.inner.store.get().ok_or(AuthError::Unavailable)?;
         Ok(&**store)
     }
 
@@ -86,9 +115,9 @@ impl Authenticator {
     /// # Errors
     /// The name or password is wrong. That failure is counted and delayed by a second.
     pub async fn log_in(&self, name: &str, password: &str) -> Result<String, AuthError> {
-        let users = self.attached()?.users();
+        let users = self.current_users()?;
         let hash = users.get(name).map(|user| user.password.as_str());
-        match (self.0.throttle.check(name, hash, password).await, hash) {
+        match (self.inner.throttle.check(name, hash, password).await, hash) {
             (true, Some(hash)) => Ok(token::issue(&users, name, hash, unix_seconds())),
             _ => Err(failed_login().await),
         }
@@ -153,8 +182,8 @@ impl Authenticator {
         if token.is_empty() {
             return Err(AuthError::Missing);
         }
-        let (users, now) = (self.attached()?.users(), unix_seconds());
-        let mut cache = lock(&self.0.cache);
+        let (users, now) = (self.current_users()?, unix_seconds());
+        let mut cache = lock(&self.inner.cache);
         if !Arc::ptr_eq(&cache.users, &users) || cache.tokens.len() >= CACHED_MAX {
             cache.tokens.clear();
             cache.users = users;
@@ -182,15 +211,15 @@ impl Authenticator {
         password: &str,
     ) -> Result<Principal, AuthError> {
         let new_key = || hmac::Key::new(hmac::HMAC_SHA256, &random_bytes::<32>());
-        let key = self.0.basic_key.get_or_init(new_key);
+        let key = self.inner.basic_key.get_or_init(new_key);
         let digest = hmac::sign(key, format!("{name}:{password}").as_bytes());
-        let cached = lock(&self.0.basic).get(digest.as_ref()).cloned();
+        let cached = lock(&self.inner.basic).get(digest.as_ref()).cloned();
         if let Some(Ok(principal)) = cached.map(|token| self.holder(&token)) {
             return Ok(principal);
         }
         let token = self.log_in(name, password).await?;
         let principal = self.holder(&token)?;
-        let mut basic = lock(&self.0.basic);
+        let mut basic = lock(&self.inner.basic);
         if basic.len() >= CACHED_MAX {
             basic.clear();
         }

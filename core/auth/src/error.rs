@@ -23,8 +23,8 @@ pub enum AuthError {
     /// The token is longer than any that a node issues.
     #[error("the token is too long")]
     OversizedToken,
-    /// The node has not loaded the users yet.
-    #[error("this node has not loaded its users yet; retry, or use another node")]
+    /// The node has not loaded the users yet, or is no longer a member of the cluster.
+    #[error("this node has no current list of users; retry, or use another node")]
     Unavailable,
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::ServerTls;
@@ -66,6 +67,7 @@ struct Inner {
     encryption: Encryption,
     counters: PortCounters,
     bindings: Mutex<Vec<Weak<SocketAddr>>>,
+    suspended: watch::Sender<bool>,
 }
 
 /// Keeps an address in [`PortPolicy::addresses`] until it is dropped.
@@ -102,6 +104,23 @@ impl PortPolicy {
     /// Returns the kinds of connection that the port accepts.
     pub fn encryption(&self) -> &Encryption {
         &self.0.encryption
+    }
+
+    /// Suspends or resumes the port. A suspended [`Server`](crate::Server) closes its connections,
+    /// and closes new ones immediately. The user of a [`Listener`](crate::Listener) must reject
+    /// requests itself.
+    pub fn set_suspended(&self, is_suspended: bool) {
+        let update = |current: &mut bool| std::mem::replace(current, is_suspended) != is_suspended;
+        self.0.suspended.send_if_modified(update);
+    }
+
+    /// Returns whether the port is suspended.
+    pub fn is_suspended(&self) -> bool {
+        *self.0.suspended.borrow()
+    }
+
+    pub(crate) fn watch_suspension(&self) -> watch::Receiver<bool> {
+        self.0.suspended.subscribe()
     }
 
     /// Returns the connection counters.

@@ -407,7 +407,9 @@ impl Acceptor {
             };
             match accepted {
                 Ok((stream, remote)) => {
-                    if self.policy.admits(remote, || stream.local_addr().ok()) {
+                    if !self.policy.is_suspended()
+                        && self.policy.admits(remote, || stream.local_addr().ok())
+                    {
                         self.hand_over(remote, Released::new(stream, Vec::new()), false);
                     }
                 }

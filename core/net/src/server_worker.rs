@@ -62,10 +62,15 @@ impl ServerWorker {
         mut accepted: mpsc::UnboundedReceiver<Accepted>,
         mut phase: watch::Receiver<Phase>,
     ) {
+        let mut suspension = self.options.policy.watch_suspension();
         loop {
             let next = tokio::select! {
                 next = accepted.recv() => next,
                 _ = phase.changed() => None,
+                Ok(()) = suspension.changed() => {
+                    self.close_all_if_suspended();
+                    continue;
+                }
             };
             let Some(next) = next else { break };
             let room = self.clone();
@@ -83,6 +88,14 @@ impl ServerWorker {
             Phase::Serving => Instant::now(),
         };
         self.drain(deadline).await;
+    }
+
+    fn close_all_if_suspended(&self) {
+        if self.options.policy.is_suspended() {
+            for connection in self.connections.borrow().iter().filter_map(Weak::upgrade) {
+                connection.close(CloseReason::Requested);
+            }
+        }
     }
 
     /// Releases each connection once it is idle. Connections that cannot be transferred are
@@ -179,6 +192,8 @@ impl ServerWorker {
             Ok(stream) => {
                 let connection = Connection::new(remote, self.options.limits, self.shared.clone());
                 self.remember(&connection);
+                // The port may have been suspended during the handshake.
+                self.close_all_if_suspended();
                 connection.other.replace(other);
                 if let Some(answers) = answers {
                     tokio::task::spawn_local(write_answers(connection.clone(), answers));

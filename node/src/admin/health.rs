@@ -8,10 +8,12 @@ use axum::response::{IntoResponse as _, Response};
 use diwan_admin::ApiError;
 use diwan_metrics::{Format, Meter};
 use diwan_raft::PeerId;
+use diwan_role::Availability;
 use diwan_runtime::GroupMetrics;
 
 use super::Admin;
 use crate::cluster::conflict;
+use crate::cluster::monitor::HealthReport;
 use crate::{clock, limits, metrics};
 
 pub(crate) async fn live(State(admin): State<Admin>) -> Result<&'static str, ApiError> {
@@ -37,6 +39,15 @@ pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, Ap
         let why = "two clusters are in conflict: run `diwan cluster status`";
         return Err(ApiError::unavailable(why));
     }
+    let health = admin.monitor.own_report();
+    if let Some(fence) = health.describe_fence() {
+        return Err(ApiError::unavailable(fence));
+    }
+    if health.is_disk_hung {
+        return Err(ApiError::unavailable("the disk does not finish its writes"));
+    }
+
+    let led_elsewhere = admin.monitor.logs_led_elsewhere();
     let later = admin.roles.iter().filter(|role| role.role.came_later);
     let later: Vec<&str> = later.flat_map(|role| role.role.logs).copied().collect();
     // During a rolling upgrade, older nodes lack the logs of roles that were added in a later
@@ -44,13 +55,17 @@ pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, Ap
     let is_used = |group: &&GroupMetrics| {
         let is_member = group.status.configuration.contains(&metrics.id);
         let has_begun = group.status.last.index > 0 || group.status.leader.is_some();
-        is_member && has_begun || !later.contains(&&*group.name)
+        let is_left_out = !is_member && led_elsewhere.contains(&group.name);
+        is_member && has_begun || is_left_out || !later.contains(&&*group.name)
     };
     let mut waiting: Vec<String> = metrics
         .groups
         .iter()
         .filter(is_used)
-        .filter_map(|group| unready(&metrics.id, group).map(|why| format!("{}: {why}", group.name)))
+        .filter_map(|group| {
+            let why = unready(&metrics.id, group).or_else(|| stalled(&health, &group.name))?;
+            Some(format!("{}: {why}", group.name))
+        })
         .collect();
     for role in admin
         .roles
@@ -89,6 +104,12 @@ pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, Ap
     } else {
         Err(ApiError::unavailable(waiting.join("; ")))
     }
+}
+
+fn stalled(health: &HealthReport, group: &str) -> Option<String> {
+    let log = health.logs.get(group)?;
+    let is_stalled = log.is_stalled || log.availability != Availability::Serving;
+    is_stalled.then(|| "this node makes no progress with the leader".to_owned())
 }
 
 /// Returns the reason why a group is not ready on this node.
@@ -155,6 +176,7 @@ async fn metrics_text(admin: &Admin, format: Format) -> Result<String, ApiError>
     limits::read_metrics(&readings);
     crate::login::read_metrics(&readings);
     admin.transport.read_metrics(&readings);
+    admin.monitor.read_metrics(&readings);
     admin.pages.read(&readings);
     if let Some(status) = clock::status(&admin.node).await {
         clock::read_metrics(&status, &readings);

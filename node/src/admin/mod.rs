@@ -32,14 +32,14 @@ use diwan_auth::{Authenticator, LOCAL_ONLY, Principal, reject_foreign_pages};
 use diwan_external::{LogStatus, Logs};
 use diwan_http::server::{serve_in, with_body_rules};
 use diwan_role::read_barrier::{Groups, current};
-use diwan_role::{Cluster, RoleDescriptor, Running};
+use diwan_role::{Availability, Cluster, ClusterView, RoleDescriptor, Running};
 use diwan_runtime::{NodeHandle, NodeMetrics};
 use tokio::net::TcpListener;
 use tower::ServiceExt as _;
 
 use crate::audit::{Audit, audited};
 use crate::backup::Backups;
-use crate::cluster::conflict;
+use crate::cluster::monitor::Monitor;
 use crate::console::{self, Console, PageCounts};
 use crate::meta::Registers;
 use crate::transport::{self, Transport};
@@ -52,6 +52,8 @@ use diwan_role::NotDone;
 pub(crate) struct Admin {
     pub(crate) node: NodeHandle,
     pub(crate) cluster: Arc<dyn Cluster>,
+    pub(crate) monitor: Monitor,
+    pub(crate) view: Arc<ClusterView>,
     /// Name of the Raft group that replicates the `/meta` key-value store.
     pub(crate) meta_group: String,
     pub(crate) registers: Registers,
@@ -169,7 +171,8 @@ pub(crate) fn router(admin: Admin) -> Router {
     for (place, role) in admin.roles.iter().enumerate() {
         let groups = Groups::new(&*admin.cluster, role.reads.as_deref().unwrap_or_default());
         let roles = admin.roles.clone();
-        let handler = async move |request| forward(&roles[place], request).await;
+        let view = admin.view.clone();
+        let handler = async move |request| forward(&roles[place], &view, request).await;
         let handler = any(handler).layer(middleware::from_fn_with_state(groups, current));
         router = router.route(&format!("/{}/v1/{{*what}}", role.role.name), handler);
     }
@@ -209,7 +212,7 @@ impl Admin {
     async fn cluster_status(&self) -> ClusterStatus {
         match (&self.logs, self.external_logs().await) {
             (Some(logs), Some(all)) => cluster::status_in_engine(&logs.engine, &all),
-            _ => cluster::status(&self.node, &self.meta_group).await,
+            _ => cluster::status(&self.node, &self.monitor, &self.meta_group).await,
         }
     }
 
@@ -235,7 +238,12 @@ async fn no_route(request: Request) -> ApiError {
 }
 
 /// Passes a request to the routes of a role.
-async fn forward(role: &Role, request: Request) -> Result<Response, ApiError> {
+async fn forward(role: &Role, view: &ClusterView, request: Request) -> Result<Response, ApiError> {
+    if view.availability(role.role.logs) == Availability::Fenced {
+        let why = "this node is no longer a member of the cluster; run `diwan cluster status`";
+        return Err(ApiError::unavailable(why));
+    }
+
     let off = || {
         ApiError::unavailable(format!(
             "the {} is disabled or still starting",
@@ -286,14 +294,13 @@ async fn cluster_change(admin: Admin, call: Call) -> Result<Response, ApiError> 
             let why = "recovery discards data that only the other nodes have; add ?accept_loss=yes to confirm";
             return Err(ApiError::invalid(why));
         }
-        conflict::recover(&admin.node)
-            .await
-            .ok_or("the node has stopped")
+        let result = cluster::recover(&admin.node, &admin.monitor).await;
+        result.map_err(|error| conflict(error.to_string()))?
     } else {
         let change = cluster::Change::parse(change, &query).map_err(ApiError::invalid)?;
-        cluster::apply(&admin.node, &change, query.wait_ms).await
+        let result = cluster::apply(&admin.node, &admin.monitor, &change, query.wait_ms).await;
+        result.map_err(|why| conflict(why.to_owned()))?
     };
-    let result = result.map_err(|why| conflict(why.to_owned()))?;
     let audit_outcome = (!result.done).then_some(Extension(NotDone));
     Ok((audit_outcome, Json(result)).into_response())
 }

@@ -1,21 +1,11 @@
-//! Detection of two clusters that use the same node names, and recovery from the loss of a
-//! majority.
+//! Detection of two clusters that use the same node names.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use diwan_admin::cluster::{GroupChange, MembershipResult};
 use diwan_raft::{ClusterId, PeerId, Status};
-use diwan_runtime::{GroupMetrics, NodeHandle};
+use diwan_runtime::GroupMetrics;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
-
-use crate::cluster::{self, ASK_TIMEOUT, NodeReport};
-use crate::raft_operation::Operation;
-
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A node's report on its copy of a group.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +15,7 @@ pub(crate) struct History {
 }
 
 impl History {
-    fn of(status: &Status) -> Self {
+    pub(super) fn of(status: &Status) -> Self {
         Self {
             cluster_id: status.cluster_id.map(|id| id.to_string()),
             has_entries: status.last.index > 0,
@@ -105,88 +95,4 @@ pub(crate) fn explain(node: &PeerId, groups: &[GroupMetrics], system: &str) -> V
         ));
     }
     lines
-}
-
-/// Probes the voters until all have responded or [`PROBE_TIMEOUT`] has passed. A voter that has just
-/// started may not be connected yet, and leaving it out would discard its data.
-async fn probe_all(
-    node: &NodeHandle,
-    voters: &BTreeSet<String>,
-) -> BTreeMap<String, Result<NodeReport, String>> {
-    let deadline = Instant::now() + PROBE_TIMEOUT;
-    loop {
-        let responses = cluster::probe(node, voters, ASK_TIMEOUT).await;
-        if responses.values().all(Result::is_ok) || Instant::now() >= deadline {
-            return responses;
-        }
-        sleep(PROBE_INTERVAL).await;
-    }
-}
-
-/// Restarts each group that cannot work, with the voters that respond and share this node's history.
-pub(crate) async fn recover(node: &NodeHandle) -> Option<MembershipResult> {
-    let groups = node.metrics().await?.groups;
-    let voters = groups.iter().flat_map(|it| &it.status.configuration.peers);
-    let voters: BTreeSet<String> = voters.map(PeerId::to_string).collect();
-    let responses = probe_all(node, &voters).await;
-    let history_at = |voter: &PeerId, group: &str| {
-        let response = responses.get(&voter.to_string())?.as_ref().ok()?;
-        // Nodes that run an earlier release do not report histories.
-        Some(response.histories.get(group).cloned())
-    };
-    let (mut rows, mut left_out) = (Vec::new(), BTreeSet::new());
-    for GroupMetrics { name, status, .. } in &groups {
-        let (own, voters) = (History::of(status), &status.configuration.peers);
-        let (survivors, lost): (Vec<PeerId>, Vec<PeerId>) =
-            voters.iter().cloned().partition(|it| {
-                history_at(it, name)
-                    .is_some_and(|history| history.is_none_or(|history| history == own))
-            });
-        let works = status.displaced_by.is_none()
-            && (status.leader.is_some() || survivors.len() > lost.len());
-        let result = if works {
-            Ok(false)
-        } else if !own.has_entries || survivors.is_empty() {
-            Err(
-                "this node has no data for the group; run the command on a node that does"
-                    .to_owned(),
-            )
-        } else {
-            left_out.extend(lost.iter().map(PeerId::to_string));
-            reset(node, name, &survivors).await.map(|()| true)
-        };
-        let voters = if result == Ok(true) {
-            &survivors
-        } else {
-            voters
-        };
-        rows.push(GroupChange {
-            group: name.clone(),
-            changed: result == Ok(true),
-            voters: voters.iter().map(PeerId::to_string).collect(),
-            error: result.err(),
-        });
-    }
-    let note = (!left_out.is_empty()).then(|| {
-        format!(
-            "No longer members: {}. Stop each of them, move its data directory away, start it with \
-             --join, and run `diwan cluster add` for it.",
-            Vec::from_iter(left_out).join(", ")
-        )
-    });
-    let done = rows.iter().all(|row| row.error.is_none());
-    Some(MembershipResult {
-        done,
-        groups: rows,
-        note,
-    })
-}
-
-async fn reset(node: &NodeHandle, group: &str, survivors: &[PeerId]) -> Result<(), String> {
-    let operation = Operation::ResetPeers(survivors.to_vec());
-    for survivor in survivors {
-        let done = cluster::operate_at(node, survivor, group, &operation).await;
-        done.map_err(|error| format!("{survivor}: {error}"))?;
-    }
-    Ok(())
 }

@@ -1,15 +1,16 @@
 //! Adds, removes and replaces a node in all groups.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use diwan_admin::cluster::{GroupChange, MembershipQuery, MembershipResult};
 use diwan_raft::{ChangeError, PeerId};
 use diwan_runtime::NodeHandle;
 
+use super::monitor::Monitor;
 use super::{
-    ASK_TIMEOUT, GroupReport, LeaderRequest, NO_MEMBER, PROBE_TIMEOUT, at_leader, groups, may_fail,
-    probe,
+    ASK_TIMEOUT, GroupReport, LeaderRequest, NO_MEMBER, NodeReport, PROBE_TIMEOUT, at_leader,
+    groups, may_fail, probe,
 };
 use crate::raft_operation::Operation;
 
@@ -18,6 +19,9 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Default time to wait for a new node that is still starting.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
+
+const ONLY_GOOD_COPY: &str = "all other reachable members have damaged files, so this node may have \
+    the only good copy; repair the files that `diwan cluster status` lists first";
 
 /// A change to the members of all groups.
 #[derive(Debug, PartialEq, Eq)]
@@ -96,6 +100,7 @@ async fn wait_for_start(peer: &PeerId, wait: Duration) {
 /// groups that already have it are left alone.
 pub(crate) async fn apply(
     node: &NodeHandle,
+    monitor: &Monitor,
     change: &Change,
     wait_ms: Option<u64>,
 ) -> Result<MembershipResult, &'static str> {
@@ -123,9 +128,22 @@ pub(crate) async fn apply(
     }
     // Probe the members directly, because leaders take a moment to notice that a node is down.
     let members: BTreeSet<&String> = groups.iter().flat_map(|(_, voters)| voters).collect();
-    let said = probe(node, members, ASK_TIMEOUT).await.into_iter();
-    let gone: Vec<String> = said
-        .filter(|(_, said)| said.is_err())
+    let reports = probe(node, members, ASK_TIMEOUT).await;
+    if let (Some(old), _) = change.peers()
+        && has_the_only_good_copy(old, &reports)
+    {
+        return Err(ONLY_GOOD_COPY);
+    }
+
+    let health = monitor.reports();
+    let cannot_write = |name: &str| {
+        health
+            .get(name)
+            .is_some_and(|report| report.is_disk_hung || report.is_disk_full)
+    };
+    let gone: Vec<String> = reports
+        .into_iter()
+        .filter(|(name, report)| report.is_err() || cannot_write(name))
         .map(|(name, _)| name)
         .collect();
     for (group, known) in &groups {
@@ -159,10 +177,40 @@ pub(crate) async fn apply(
         )),
         _ => None,
     };
+
+    let mut notes = Vec::from_iter(note);
+    if let (_, Some(new)) = change.peers()
+        && rows.iter().any(|row| row.error.is_none())
+    {
+        monitor.wait_for_settings_of(&new.to_string()).await;
+        let differences = monitor.settings_differences().into_iter();
+        notes.extend(differences.map(|difference| format!("Warning: {difference}")));
+    }
     Ok(MembershipResult {
         done,
         groups: rows,
-        note,
+        note: (!notes.is_empty()).then(|| notes.join("\n")),
+    })
+}
+
+fn has_the_only_good_copy(
+    member: &PeerId,
+    reports: &BTreeMap<String, Result<NodeReport, String>>,
+) -> bool {
+    let Some(Ok(leaving)) = reports.get(&member.to_string()) else {
+        return false;
+    };
+    let others = reports
+        .values()
+        .flatten()
+        .filter(|report| report.name != leaving.name);
+
+    let mut damaged_elsewhere = others.clone().flat_map(|report| &report.damaged_logs);
+    damaged_elsewhere.any(|log| {
+        !leaving.damaged_logs.contains(log)
+            && others
+                .clone()
+                .all(|report| report.damaged_logs.contains(log))
     })
 }
 
@@ -191,8 +239,8 @@ async fn change_group(
     let answering = staying.iter().filter(|answers| **answers).count();
     if !staying.is_empty() && may_fail(staying.len(), answering).is_none() {
         return Err(
-            "the reachable members would not form a majority after this change; remove or \
-             replace the unreachable members first"
+            "the working members would not form a majority after this change; first remove or \
+             replace those that are unreachable or cannot write"
                 .to_owned(),
         );
     }

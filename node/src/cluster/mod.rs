@@ -3,7 +3,11 @@
 //! Any node can serve an operator, because it forwards each request to the group's leader.
 
 pub(crate) mod conflict;
+mod epoch;
+mod member_health;
 mod membership;
+pub(crate) mod monitor;
+mod recovery;
 mod status;
 
 use std::collections::BTreeMap;
@@ -26,7 +30,9 @@ use crate::admin::raft::describe;
 use crate::clock;
 use crate::raft_operation::{MemberResponse, Operation};
 use crate::settings::Settings;
+use epoch::Epoch;
 pub(crate) use membership::{Change, apply};
+pub(crate) use recovery::recover;
 pub(crate) use status::{status, status_in_engine};
 
 /// RPC class name of cluster requests between nodes.
@@ -37,6 +43,8 @@ pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(100);
 /// Maximum time that a status request waits for each node's report.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum number of damaged files that the status lists for one node.
+const DAMAGE_LISTED_MAX: usize = 20;
 const NO_LEADER: &str = "no leader is known";
 /// Error message for a node that has no working group.
 const NO_MEMBER: &str = "this node is not in a working cluster: it has not been added yet, or a majority of the \
@@ -49,13 +57,15 @@ struct LeaderRequest {
     group: String,
     /// Name and parameters of an [`Operation`], or `None` to request the group's status.
     operation: Option<(String, BTreeMap<String, String>)>,
+    /// Makes the node enter this epoch, as a survivor of a forced recovery.
+    new_epoch: Option<Epoch>,
 }
 
 impl LeaderRequest {
     fn status(group: &str) -> Self {
         Self {
             group: group.to_owned(),
-            operation: None,
+            ..Self::default()
         }
     }
 
@@ -64,6 +74,7 @@ impl LeaderRequest {
         Self {
             group: group.to_owned(),
             operation: operation.map(|(name, parameters)| (name.to_owned(), parameters)),
+            new_epoch: None,
         }
     }
 }
@@ -91,6 +102,48 @@ pub(crate) struct NodeReport {
     disk_full: bool,
     clock_problems: Vec<String>,
     pub(crate) histories: BTreeMap<String, conflict::History>,
+    epoch: Option<Epoch>,
+    /// The groups in which the node lacks entries that were committed before it started.
+    catching_up: Vec<String>,
+    /// Descriptions of the first damaged files.
+    damage: Vec<String>,
+    /// The groups of which the node has no complete copy, because of damaged files.
+    damaged_logs: Vec<String>,
+}
+
+impl NodeReport {
+    /// Returns `None` if the node has stopped.
+    async fn of(node: &NodeHandle) -> Option<Self> {
+        let metrics = node.metrics().await?;
+        let mut disks = std::iter::once(&metrics.disk).chain(&metrics.entries_disk);
+        let catching_up = metrics
+            .groups
+            .iter()
+            .filter(|group| group.status.leader.is_some() && group.status.catching_up_to.is_some());
+        let catching_up = catching_up.map(|group| group.name.clone()).collect();
+
+        let damage = node.damage();
+        let logs = metrics.groups.iter().map(|group| group.name.clone());
+        let damaged_logs = logs
+            .filter(|log| damage.iter().any(|file| file.affects(log)))
+            .collect();
+        let damage = damage
+            .iter()
+            .take(DAMAGE_LISTED_MAX)
+            .map(ToString::to_string)
+            .collect();
+
+        Some(Self {
+            name: metrics.id.to_string(),
+            disk_full: disks.any(|disk| disk.wal.full),
+            clock_problems: clock::status(node).await?.problems,
+            histories: conflict::History::of_groups(&metrics.groups),
+            epoch: Some(Epoch::from_suffix(&node.cluster_suffix().await?)),
+            catching_up,
+            damage,
+            damaged_logs,
+        })
+    }
 }
 
 fn parse<T: serde::de::DeserializeOwned>(content: Value) -> Result<T, String> {
@@ -162,23 +215,30 @@ fn answer(
     question: LeaderRequest,
     say: impl FnOnce(LeaderResponse) + Send + 'static,
 ) {
-    let LeaderRequest { group, operation } = question;
+    let LeaderRequest {
+        group,
+        operation,
+        new_epoch,
+    } = question;
+    if let Some(epoch) = new_epoch {
+        tracing::warn!(epoch = epoch.number, "a forced recovery starts a new epoch");
+        return node.run(move |node| {
+            say(match node.set_cluster_suffix(&epoch.to_suffix()) {
+                Ok(()) => LeaderResponse {
+                    code: 0,
+                    answer: Value::Null,
+                },
+                Err(error) => LeaderResponse::refused(ErrorCode::Internal, error),
+            });
+        });
+    }
     if group.is_empty() {
         let node = node.clone();
         tokio::spawn(async move {
-            let (Some(metrics), Some(clock)) = (node.metrics().await, clock::status(&node).await)
-            else {
-                return;
-            };
-            let mut disks = std::iter::once(metrics.disk).chain(metrics.entries_disk);
-            let disk_full = disks.any(|disk| disk.wal.full);
-            let answer = json!(NodeReport {
-                name: metrics.id.to_string(),
-                disk_full,
-                clock_problems: clock.problems,
-                histories: conflict::History::of_groups(&metrics.groups)
-            });
-            say(LeaderResponse { code: 0, answer });
+            if let Some(report) = NodeReport::of(&node).await {
+                let answer = json!(report);
+                say(LeaderResponse { code: 0, answer });
+            }
         });
         return;
     }
@@ -275,20 +335,13 @@ pub(crate) async fn probe<'n>(
     asked.join_all().await.into_iter().collect()
 }
 
-/// Executes an operation on one member, whether it is the leader or not.
-pub(crate) async fn operate_at(
+/// Executes a request on one member, whether it is the leader or not.
+async fn execute_at(
     node: &NodeHandle,
     member: &PeerId,
-    group: &str,
-    operation: &Operation,
+    request: &LeaderRequest,
 ) -> Result<(), String> {
-    let response = at(
-        node,
-        member,
-        &LeaderRequest::of(group, operation),
-        ASK_TIMEOUT,
-    )
-    .await?;
+    let response = at(node, member, request, monitor::STALLED_AFTER).await?;
     match response.code {
         0 => Ok(()),
         _ => Err(response.answer.as_str().unwrap_or("rejected").to_owned()),

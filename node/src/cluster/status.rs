@@ -7,23 +7,12 @@ use diwan_external::LogStatus;
 use diwan_runtime::NodeHandle;
 use tokio::task::JoinSet;
 
+use super::member_health::{self, Member};
+use super::monitor::Monitor;
 use super::{
-    ASK_TIMEOUT, GroupReport, LeaderRequest, NO_LEADER, NO_MEMBER, PROBE_TIMEOUT, at_leader,
-    conflict, groups, may_fail, probe,
+    ASK_TIMEOUT, GroupReport, LeaderRequest, NO_LEADER, NO_MEMBER, at_leader, conflict, groups,
+    may_fail,
 };
-
-/// A member's state, combined from the reports of all leaders.
-#[derive(Default)]
-struct Member {
-    /// Whether the member is reachable. `None` until a leader or the member itself has reported.
-    is_alive: Option<bool>,
-    leads: Vec<String>,
-    behind: u64,
-    silent_ms: u64,
-    /// Whether the member cannot acknowledge entries, because it is fetching a snapshot or its disk
-    /// is full.
-    acknowledges_nothing: bool,
-}
 
 /// Queries the leaders of all groups concurrently.
 async fn of_leaders(node: &NodeHandle) -> Vec<(String, Vec<String>, Result<GroupReport, String>)> {
@@ -40,65 +29,48 @@ async fn of_leaders(node: &NodeHandle) -> Vec<(String, Vec<String>, Result<Group
     said
 }
 
-/// Probes the members and returns their problems. Members that a leader reports as unreachable are
-/// not probed.
-async fn member_troubles(node: &NodeHandle, members: &mut BTreeMap<String, Member>) -> Vec<String> {
-    let asked = members
-        .iter()
-        .filter(|(_, member)| member.is_alive != Some(false));
-    let asked: Vec<&String> = asked.map(|(name, _)| name).collect();
-    let said = probe(node, asked, PROBE_TIMEOUT).await;
-    let mut troubles = Vec::new();
-    for (name, member) in members {
-        let said = said.get(name).and_then(|said| said.as_ref().ok());
-        // Every node reports a log with a future timestamp, so remove duplicates.
-        for problem in said.map_or(Vec::new(), |said| said.clock_problems.clone()) {
-            if !troubles.contains(&problem) {
-                troubles.push(problem);
-            }
-        }
-        if !*member.is_alive.get_or_insert(said.is_some()) {
-            troubles.push(format!("{name} is unreachable"));
-        } else if said.is_some_and(|said| said.disk_full) {
-            member.acknowledges_nothing = true;
-            troubles.push(format!(
-                "{name} has a full disk; free some space, and the node resumes automatically"
-            ));
-        } else if member.acknowledges_nothing {
-            troubles.push(format!(
-                "{name} is fetching a snapshot; wait until it is ready"
-            ));
-        }
-    }
-    troubles
-}
+/// Returns the one-line summary of the cluster's health. It is "Healthy" only without `troubles`.
+fn verdict(
+    groups: &[ClusterGroup],
+    members: &BTreeMap<String, Member>,
+    troubles: &[String],
+) -> String {
+    let Some(least) = groups.iter().map(|group| group.may_fail).min() else {
+        return NO_MEMBER.to_owned();
+    };
 
-/// Returns the one-line summary of the cluster's health.
-///
-/// `least` is the lowest fault tolerance of any group, or `None` if this node has no group.
-fn verdict(least: Option<usize>, all_work: bool, members: &BTreeMap<String, Member>) -> String {
-    let all_answer = members.values().all(|it| it.is_alive == Some(true));
-    let all_acknowledge = members.values().all(|it| !it.acknowledges_nothing);
-    match least {
-        None => NO_MEMBER,
-        _ if !all_work && all_answer => {
-            "Unavailable: some groups do not work although all nodes are reachable. A node \
-             cannot vote if its data directory is empty or the group's role is disabled on it"
-        }
-        _ if !all_work => "Unavailable: some groups do not work because a majority of their members is unreachable",
-        Some(0) if members.len() <= 1 => "Healthy: single node. Use three nodes for fault tolerance",
-        Some(0) if members.len() == 2 && all_answer && all_acknowledge => {
-            "Healthy: two nodes. Use three nodes for fault tolerance"
-        }
-        Some(0) => "Degraded: tolerates no node failure",
-        Some(1) => "Healthy: tolerates 1 node failure",
-        Some(more) => return format!("Healthy: tolerates {more} node failures"),
+    if groups.iter().any(|group| group.error.is_some()) {
+        let cause = if members.values().all(|member| member.is_alive == Some(true)) {
+            "although all nodes are reachable. A node cannot vote if its data directory is empty, \
+             its disk hangs or the group's role is disabled on it"
+        } else {
+            "because a majority of their members is unreachable"
+        };
+        return format!("Unavailable: some groups do not work {cause}");
     }
-    .to_owned()
+
+    let state = if troubles.is_empty() {
+        "Healthy"
+    } else {
+        "Degraded"
+    };
+    match (least.unwrap_or(0), members.len()) {
+        (0, 1) => format!("{state}: single node. Use three nodes for fault tolerance"),
+        (0, 2) if troubles.is_empty() => {
+            "Healthy: two nodes. Use three nodes for fault tolerance".to_owned()
+        }
+        (0, _) => "Degraded: tolerates no node failure".to_owned(),
+        (1, _) => format!("{state}: tolerates 1 node failure"),
+        (more, _) => format!("{state}: tolerates {more} node failures"),
+    }
 }
 
 /// Returns the status of all groups and the cluster's fault tolerance.
-pub(crate) async fn status(node: &NodeHandle, system_group: &str) -> ClusterStatus {
+pub(crate) async fn status(
+    node: &NodeHandle,
+    monitor: &Monitor,
+    system_group: &str,
+) -> ClusterStatus {
     let (mut rows, mut troubles) = (Vec::new(), Vec::new());
     let (mut members, mut memberships) = (BTreeMap::<String, Member>::new(), BTreeSet::new());
     for (group, known, said) in of_leaders(node).await {
@@ -112,7 +84,7 @@ pub(crate) async fn status(node: &NodeHandle, system_group: &str) -> ClusterStat
                     if let Some(follower) = status.followers.iter().find(|it| it.peer == *voter) {
                         member.behind += follower.lag;
                         member.silent_ms = member.silent_ms.max(follower.silent_ms);
-                        member.acknowledges_nothing |= follower.state == "snapshot";
+                        member.is_fetching_snapshot |= follower.state == "snapshot";
                     }
                     if status.leader.as_ref() == Some(voter) {
                         member.leads.push(group.clone());
@@ -151,35 +123,51 @@ pub(crate) async fn status(node: &NodeHandle, system_group: &str) -> ClusterStat
             member.is_alive.take_if(|is_alive| *is_alive);
         }
     }
-    if memberships.len() > 1 {
+    // This node cannot query the leader of a group to which it has not been added.
+    let is_partial_member = !rows.is_empty()
+        && monitor
+            .logs_led_elsewhere()
+            .iter()
+            .any(|log| rows.iter().all(|row| row.group != *log));
+    if memberships.len() > 1 || is_partial_member {
         troubles.push(
             "the groups have different members; repeat the last `diwan cluster add` or `diwan cluster remove`".to_owned(),
         );
     }
-    troubles.extend(member_troubles(node, &mut members).await);
+    troubles.extend(member_health::examine(node, monitor, &mut members).await);
+    troubles.extend(monitor.settings_differences());
     for row in rows.iter_mut().filter(|row| row.error.is_none()) {
-        let counts = |name: &&String| {
-            members
-                .get(*name)
-                .is_some_and(|it| !it.acknowledges_nothing)
-        };
+        let counts = |name: &&String| members.get(*name).is_some_and(|member| !member.has_failed);
         let counting = row.alive.iter().flatten().filter(counts).count();
-        row.may_fail = may_fail(row.voters.len(), counting);
+        row.may_fail = may_fail(row.voters.len(), counting).filter(|_| !is_partial_member);
     }
     let least = rows.iter().map(|row| row.may_fail.unwrap_or(0));
     let least = least.min();
-    let mut verdict = verdict(least, all_work, &members);
+
+    let mut stop_reason = None;
     let mut cluster_id = None;
     if let Some(own) = node.metrics().await {
         let system = own.groups.iter().find(|group| group.name == system_group);
         cluster_id = system.and_then(|group| group.status.cluster_id);
         if own.groups.iter().any(|it| conflict::is_stopped(&it.status)) {
-            verdict = "Stopped: two clusters are in conflict".to_owned();
-            // The missing leaders are only a consequence of the conflict.
-            troubles.retain(|trouble| !trouble.ends_with(NO_LEADER));
+            stop_reason = Some("two clusters are in conflict");
         }
         troubles.splice(..0, conflict::explain(&own.id, &own.groups, system_group));
     }
+    if let Some(fence) = monitor.own_report().describe_fence() {
+        stop_reason = Some("this node is no longer a member of the cluster");
+        troubles.retain(|trouble| *trouble != fence);
+        troubles.insert(0, fence);
+    }
+    let verdict = match stop_reason {
+        Some(reason) => {
+            // The missing leaders are only a consequence.
+            troubles.retain(|trouble| !trouble.ends_with(NO_LEADER));
+            format!("Stopped: {reason}")
+        }
+        None => verdict(&rows, &members, &troubles),
+    };
+
     let nodes = members.into_iter().map(|(node, member)| ClusterNode {
         node,
         alive: member.is_alive,

@@ -18,7 +18,7 @@ use toml::Table;
 
 use crate::logging::Format;
 use crate::probe::Access;
-use crate::security::Security;
+use crate::security::{Security, TlsMode};
 use crate::transport::{self, NodePorts, Transport};
 use crate::{ROLES, console_port, environment};
 use diwan_role::settings::{ConfigError, Keys, malformed, within};
@@ -290,6 +290,8 @@ section! { Cluster {
     /// file that contains the cluster token, which must be the same on all nodes; generate one with
     /// `openssl rand -hex 32`
     token_file: Option<PathBuf> = None,
+    /// file with a second token that this node accepts from other nodes while the token is rotated
+    accepted_token_file: Option<PathBuf> = None,
 } }
 
 section! { Tls {
@@ -301,6 +303,9 @@ section! { Tls {
     ca: Option<PathBuf> = None,
     /// require a certificate from connecting peers (mutual TLS)
     require_client_certificate: bool = true,
+    /// required, or a step of introducing TLS in a running cluster: offered accepts both TLS and
+    /// plaintext but connects with plaintext, and preferred accepts both but connects with TLS
+    mode: TlsMode = TlsMode::Required,
 } }
 
 /// The node's own settings tables and their keys, excluding those of roles. The first entry is the

@@ -46,6 +46,7 @@ fn fix(port: &Port, status: PortStatus) -> String {
     if port.kind.tls == TlsSupport::Separate {
         let tls = "tls.certificate, tls.key and tls.ca";
         return match (status, port.tls) {
+            (_, Tls::Optional) => "set tls.mode to required".into(),
             (PortStatus::Open, Tls::Off) => format!("set cluster.token_file, or {tls}"),
             (PortStatus::Open, _) => {
                 "set cluster.token_file or tls.require_client_certificate".into()

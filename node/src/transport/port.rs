@@ -50,7 +50,10 @@ impl Port {
             _ => (Encryption::Off, false),
         };
         let has_node_tls = kind.key == "node" && is_set(file, "tls.certificate");
+        let node_tls_mode = setting(file, "tls.mode").and_then(Value::as_str);
+        let accepts_plaintext = node_tls_mode.is_some_and(|mode| mode != "required");
         let tls = match encryption {
+            Encryption::Off if has_node_tls && accepts_plaintext => Tls::Optional,
             Encryption::Off if has_node_tls || kind.key == "console.listen" => Tls::Required,
             Encryption::Off => Tls::Off,
             Encryption::Optional(_) => Tls::Optional,
@@ -71,7 +74,10 @@ impl Port {
             authentication.push("security.client_ca");
         }
         let node_requires = setting(file, "tls.require_client_certificate");
-        if has_node_tls && node_requires.and_then(Value::as_bool) != Some(false) {
+        if has_node_tls
+            && !accepts_plaintext
+            && node_requires.and_then(Value::as_bool) != Some(false)
+        {
             authentication.push("tls.ca");
         }
 

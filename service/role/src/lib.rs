@@ -6,6 +6,7 @@
 //! service.
 
 mod cluster;
+mod cluster_view;
 mod descriptor;
 mod local_config;
 mod local_metrics;
@@ -18,8 +19,10 @@ pub mod read_barrier;
 mod role;
 pub mod secrets;
 pub mod settings;
+pub mod state_file;
 
 pub use cluster::{Cluster, Handler, Reply, RetainedEntries};
+pub use cluster_view::{Availability, ClusterView, SettingsByNode};
 pub use descriptor::RoleDescriptor;
 pub use local_config::{ConfigService, ConfigValue, LocalConfig};
 pub use local_metrics::{LocalMetrics, MetricsService, OwnMetrics, SamplesError};
@@ -29,5 +32,8 @@ pub use local_registry::{
 pub use node::{Node, ServiceLog, Storage};
 pub use notifier::{Alarm, Notifier};
 pub use own_traces::{AttributeValue, FinishedSpan, OwnTraces};
-pub use port::{AuditHook, Listeners, NotDone, PathRewrite, PortKind, TlsSupport};
+pub use port::{
+    AuditHook, Listeners, NotDone, PathRewrite, PortKind, TlsSupport, WithoutMajority,
+    unless_suspended,
+};
 pub use role::{LogSpec, Prepared, Role, RoleError, Running, Start, Task};

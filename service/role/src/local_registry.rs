@@ -7,8 +7,9 @@ use std::sync::{Arc, OnceLock};
 use axum::Router;
 use diwan_auth::Principal;
 use diwan_nacos::{Failure, Payload, Request};
+use tokio::sync::watch;
 
-use crate::Task;
+use crate::{Availability, Task};
 
 /// Pushes a message to a Nacos client. Returns false if the connection cannot accept it.
 pub type NacosPush = Arc<dyn Fn(Payload) -> bool + Send + Sync>;
@@ -37,6 +38,8 @@ pub struct OwnInstance {
     pub port: u16,
     /// The warning to log while other servers are registered under the same name.
     pub conflict: &'static str,
+    /// The instance is listed only while its log is served.
+    pub availability: watch::Receiver<Availability>,
 }
 
 /// An instance that a Nacos client has registered.

@@ -15,8 +15,8 @@ use diwan_service_host::{Options, Service, Signals, State};
 use tokio::sync::watch;
 
 use crate::{
-    Cluster, Listeners, LocalConfig, LocalMetrics, LocalRegistry, LogSpec, OwnTraces, Prepared,
-    RoleError, Running,
+    Cluster, ClusterView, Listeners, LocalConfig, LocalMetrics, LocalRegistry, LogSpec, OwnTraces,
+    Prepared, RoleError, Running,
 };
 
 /// Interval at which a role checks the members of its logs.
@@ -112,6 +112,7 @@ pub struct Node {
     /// Size of a segment of the write-ahead log, in bytes.
     pub segment_bytes: u32,
     pub cluster: Arc<dyn Cluster>,
+    pub view: Arc<ClusterView>,
     pub ports: Arc<dyn Listeners>,
     pub registry: Arc<LocalRegistry>,
     pub config: Arc<LocalConfig>,

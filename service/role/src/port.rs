@@ -4,6 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 
 use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::middleware::map_request_with_state;
 use diwan_net::{Listener, PortPolicy};
 
 use crate::{RoleError, Task};
@@ -23,6 +26,30 @@ pub enum TlsSupport {
     Loopback,
 }
 
+/// The behaviour of a port while its node has no majority. A fenced node suspends all client ports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WithoutMajority {
+    /// The port stays open, and its role decides on each request.
+    Serve,
+    /// The port is suspended for a few seconds if a majority may exist elsewhere. Clients that find
+    /// no other node can then return.
+    Pause,
+    /// The port is suspended, so that its clients use another node.
+    Close,
+}
+
+/// Makes `router` respond with 503 while its port is suspended.
+pub fn unless_suspended(policy: PortPolicy, router: Router) -> Router {
+    let check = async |State(policy): State<PortPolicy>, request: Request| {
+        if policy.is_suspended() {
+            let message = "this node is not part of a majority of the cluster; use another node\n";
+            return Err((StatusCode::SERVICE_UNAVAILABLE, message));
+        }
+        Ok(request)
+    };
+    router.layer(map_request_with_state(policy, check))
+}
+
 /// The fixed properties of a port.
 #[derive(Debug)]
 pub struct PortKind {
@@ -35,6 +62,7 @@ pub struct PortKind {
     /// Keys of the port's table, one of which must be set for `--host` to move the port off
     /// loopback. The list is empty if the port always moves.
     pub leaves_loopback_with: &'static [&'static str],
+    pub without_majority: WithoutMajority,
 }
 
 impl PortKind {
@@ -48,12 +76,18 @@ impl PortKind {
             tls,
             authentication,
             leaves_loopback_with: &[],
+            without_majority: WithoutMajority::Serve,
         }
     }
 
     /// Sets [`leaves_loopback_with`](Self::leaves_loopback_with).
     pub const fn on_loopback_unless(mut self, keys: &'static [&'static str]) -> Self {
         self.leaves_loopback_with = keys;
+        self
+    }
+
+    pub const fn without_majority(mut self, behaviour: WithoutMajority) -> Self {
+        self.without_majority = behaviour;
         self
     }
 

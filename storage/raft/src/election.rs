@@ -25,11 +25,28 @@ impl Raft {
         self.start_pre_vote();
     }
 
+    /// Sets whether this member may be the leader. If not, it hands over its leadership and starts
+    /// no election, but it still votes and follows. [`Raft::reset_peers`] makes it electable again.
+    pub fn set_electable(&mut self, is_electable: bool) {
+        self.is_electable = is_electable;
+        if is_electable {
+            return;
+        }
+
+        self.hand_over();
+        if self.role != Role::Follower {
+            self.become_follower(self.hard_state.term, None);
+        }
+    }
+
     /// Returns whether this member is a voter in the committed configuration or a later one.
     ///
     /// A member that is being removed must be able to campaign until its removal is committed. It
     /// may be the only member with that entry, while the others still need its vote.
     fn may_stand(&self) -> bool {
+        if !self.is_electable {
+            return false;
+        }
         if bug!(self, LeaverMayNotStand) {
             return self.configuration().votes(&self.config.id);
         }

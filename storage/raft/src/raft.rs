@@ -96,6 +96,8 @@ pub struct Raft {
     pub(crate) foreign_members: BTreeMap<PeerId, ClusterId>,
     /// The command to append first if this member is elected after a manual reset.
     pub(crate) reset_marker: Option<Bytes>,
+    /// See [`Raft::set_electable`].
+    pub(crate) is_electable: bool,
     pub(crate) counters: Counters,
     pub(crate) out: Out,
     pub(crate) disk: Disk,
@@ -224,6 +226,7 @@ impl Raft {
             catching_up,
             foreign_members: BTreeMap::new(),
             reset_marker: None,
+            is_electable: true,
             counters: Counters::default(),
             out: Out {
                 next_token,

@@ -12,7 +12,7 @@ use crate::ready::ChangeError;
 
 impl Raft {
     /// Returns whether this member has never been in a term. Such a member may have lost its disk.
-    pub(crate) fn is_blank(&self) -> bool {
+    pub fn is_blank(&self) -> bool {
         self.config.blank_abstains && self.hard_state.term == 0
     }
 
@@ -101,6 +101,7 @@ impl Raft {
         self.reset_marker = marker;
         self.end_recovery();
         self.hard_state.displaced_by = None;
+        self.is_electable = true;
         self.foreign_members.clear();
         self.become_follower(self.hard_state.term + 1, None);
         self.configuration_changed();

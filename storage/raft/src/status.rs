@@ -56,6 +56,8 @@ pub struct Status {
     pub stable: u64,
     /// Active membership.
     pub configuration: Configuration,
+    /// Whether the entry of the active membership is known to be committed.
+    pub is_configuration_committed: bool,
     /// Replication status of the other members. Empty unless this member is the leader.
     pub peers: Vec<PeerStatus>,
     /// Whether the member is quiescent because the group is idle.
@@ -107,6 +109,7 @@ impl Raft {
             last: self.log.last_id(),
             stable: self.disk.stable,
             configuration: Configuration::clone(self.log.configuration()),
+            is_configuration_committed: self.log.configuration_index() <= self.commit,
             peers: self
                 .leader
                 .as_ref()

@@ -34,7 +34,11 @@ const LISTENER: &[u8] = b"diwan.Hello.1.listener";
 
 /// Secret shared by all nodes of a cluster.
 #[derive(Clone)]
-pub struct ClusterToken(hmac::Key);
+pub struct ClusterToken {
+    key: hmac::Key,
+    /// A second token that dialers may prove during a rotation.
+    alternative: Option<Box<Self>>,
+}
 
 /// Error for a cluster token that is too short.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -56,8 +60,18 @@ impl ClusterToken {
     pub fn new(secret: &[u8]) -> Result<Self, TokenError> {
         match secret.len() {
             bytes if bytes < TOKEN_BYTES_MIN => Err(TokenError { bytes }),
-            _ => Ok(Self(hmac::Key::new(hmac::HMAC_SHA256, secret))),
+            _ => Ok(Self {
+                key: hmac::Key::new(hmac::HMAC_SHA256, secret),
+                alternative: None,
+            }),
         }
+    }
+
+    /// Makes a listener also accept `alternative`. A dialer still proves only this token.
+    #[must_use]
+    pub fn also_accepting(mut self, alternative: Self) -> Self {
+        self.alternative = Some(Box::new(alternative));
+        self
     }
 }
 
@@ -82,13 +96,13 @@ impl Transcript {
 
     fn proof(&self, token: &ClusterToken, label: &[u8]) -> [u8; HASH_BYTES] {
         let mut proof = [0; HASH_BYTES];
-        proof.copy_from_slice(hmac::sign(&token.0, &self.bytes(label)).as_ref());
+        proof.copy_from_slice(hmac::sign(&token.key, &self.bytes(label)).as_ref());
         proof
     }
 
     /// Verifies a proof in constant time.
     fn is_proved(&self, token: &ClusterToken, label: &[u8], proof: &[u8]) -> bool {
-        hmac::verify(&token.0, &self.bytes(label), proof).is_ok()
+        hmac::verify(&token.key, &self.bytes(label), proof).is_ok()
     }
 }
 
@@ -393,9 +407,10 @@ impl Listener {
                 Ok(Message::Challenge { nonce })
             }
             (Message::Proof(proof), Self::Challenged(Challenged(said))) => {
-                if !said.is_proved(token, DIALER, &proof) {
-                    return Err(Reason::OtherToken);
-                }
+                let token = std::iter::once(token)
+                    .chain(token.alternative.as_deref())
+                    .find(|token| said.is_proved(token, DIALER, &proof))
+                    .ok_or(Reason::OtherToken)?;
                 let answer = Message::Accepted(said.proof(token, LISTENER));
                 *self = Self::Proved;
                 Ok(answer)
@@ -454,6 +469,21 @@ mod tests {
             ),
         ] {
             assert_eq!(meet(dialer, listener), met);
+        }
+    }
+
+    #[test]
+    fn a_listener_accepts_both_tokens_of_a_rotation() {
+        let new = token(b"the new cluster token");
+        let listener = token(SECRET).also_accepting(new.clone());
+
+        for (dialer, is_accepted) in [
+            (token(SECRET), true),
+            (new, true),
+            (token(b"a third cluster token"), false),
+        ] {
+            let (result, is_proved) = meet(Dialer::new(dialer, NAME, [1; 32]), Some(&listener));
+            assert_eq!((result.is_ok(), is_proved), (is_accepted, is_accepted));
         }
     }
 

@@ -75,7 +75,7 @@ impl CliClient {
     ) -> io::Result<Self> {
         let dialing = Dialing {
             token,
-            tls: tls.map(|tls| tls.dial.clone()),
+            tls: tls.and_then(NodeTls::for_dialing),
             ..Dialing::default()
         };
         // A client never receives batches, so the receiver is not needed.

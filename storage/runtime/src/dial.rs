@@ -18,7 +18,9 @@ use crate::peers::{CODEC, PeerError};
 #[derive(Clone, Debug)]
 pub struct NodeTls {
     pub(crate) listen: ServerTls,
-    pub(crate) dial: ClientTls,
+    dial: ClientTls,
+    pub(crate) accepts_plaintext: bool,
+    dials_plaintext: bool,
 }
 
 impl NodeTls {
@@ -42,7 +44,27 @@ impl NodeTls {
             listen: ServerTls::from_files(certificate, key, client_ca)?,
             // The server name is a placeholder that is replaced for each connection.
             dial: ClientTls::from_files(ca, "localhost", Some((certificate, key)))?,
+            accepts_plaintext: false,
+            dials_plaintext: false,
         })
+    }
+
+    /// Also accepts plaintext connections, while TLS is introduced in a running cluster.
+    #[must_use]
+    pub fn accepting_plaintext(mut self) -> Self {
+        self.accepts_plaintext = true;
+        self
+    }
+
+    /// Connects without TLS, while some nodes do not offer it yet.
+    #[must_use]
+    pub fn dialing_plaintext(mut self) -> Self {
+        self.dials_plaintext = true;
+        self
+    }
+
+    pub(crate) fn for_dialing(&self) -> Option<ClientTls> {
+        (!self.dials_plaintext).then(|| self.dial.clone())
     }
 
     /// Replaces these settings with `other` for all new inbound and outbound connections.

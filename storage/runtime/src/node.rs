@@ -1,6 +1,7 @@
 //! The node's event loop. All work except disk I/O runs on this one thread.
 
 mod cluster;
+mod first_leader;
 mod messages;
 mod proposals;
 mod snapshots;
@@ -46,6 +47,7 @@ use crate::traffic::{OpenRequests, Outboxes};
 use crate::version;
 use crate::watch::Watch;
 pub(crate) use cluster::without_cluster;
+pub(crate) use first_leader::CONFIRM_LEADER;
 pub(crate) use messages::{Reply, Respond, respond};
 
 /// Time per hosted group that a starting node waits for a leader before it sends pre-votes.
@@ -510,7 +512,12 @@ impl Node {
         match event {
             Event::Role { role, term, leader } => {
                 let name = leader.as_ref().map(PeerId::to_string);
-                tracing::info!(group = hosted.name, node = %self.id, ?role, term, leader = name, "Raft role changed");
+                // A member without a majority starts a pre-vote after every election timeout.
+                if role == Role::PreCandidate {
+                    tracing::debug!(group = hosted.name, node = %self.id, term, "starting a pre-vote");
+                } else {
+                    tracing::info!(group = hosted.name, node = %self.id, ?role, term, leader = name, "Raft role changed");
+                }
                 if role != Role::Leader {
                     hosted.leading_at = None;
                     if let Some(epoch) = hosted.scribe.end() {

@@ -18,7 +18,7 @@ use crate::address_filter::MEMBERS;
 use crate::clock_exchange;
 use crate::handle::NodeHandle;
 use crate::integrity::OPEN_COPY;
-use crate::node::{Node, Task};
+use crate::node::{CONFIRM_LEADER, Node, Task};
 use crate::peers::{self, PeerError};
 use crate::version::VERSION;
 
@@ -121,6 +121,12 @@ impl Node {
         }
         if class == OPEN_COPY.as_bytes() {
             return self.serve_copy(content, self.reply_later(responder));
+        }
+        if class == CONFIRM_LEADER.as_bytes() {
+            let group = String::from_utf8_lossy(content);
+            let name = group.to_string();
+            let reply = self.reply_later(responder);
+            return self.on_thread_of(&group, move |node| node.confirm_leadership(name, reply));
         }
         if class == MEMBERS.as_bytes() {
             let names: Vec<String> = self.member_nodes().iter().map(PeerId::to_string).collect();

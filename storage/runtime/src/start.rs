@@ -256,10 +256,13 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
     server_options.workers = Some(1);
     if let Some(tls) = &options.tls {
         server_options.tls = Some(tls.listen.clone());
+        if tls.accepts_plaintext {
+            server_options.without_tls = diwan_net::WithoutTls::Serve;
+        }
     }
     let dialing = Dialing {
         token: options.token.clone(),
-        tls: options.tls.as_ref().map(|tls| tls.dial.clone()),
+        tls: options.tls.as_ref().and_then(NodeTls::for_dialing),
         jraft: ready
             .iter()
             .flat_map(|(group, ..)| group.jraft.clone())

@@ -13,6 +13,7 @@ use diwan_replica::Liveness;
 
 use crate::clock;
 use crate::group::Hosted;
+use crate::handle::NodeHandle;
 use crate::node::Node;
 use crate::peers::node_of;
 
@@ -151,5 +152,17 @@ impl Node {
                 hosted.group.raft_mut().nodes_answer(all);
             });
         }
+    }
+}
+
+impl NodeHandle {
+    /// Returns whether another node responds within `timeout`.
+    pub async fn ping(&self, to: PeerId, timeout: Duration) -> bool {
+        let ping = Message::PingRequest(PingRequest { send_timestamp: 0 });
+        let mut content = Vec::new();
+        ping.encode(&mut content);
+        self.call(to, ping.class(), content.into(), timeout)
+            .await
+            .is_ok()
     }
 }

@@ -4,6 +4,7 @@
 mod entries;
 mod files;
 mod loading;
+mod lost_disk;
 mod members;
 mod services;
 mod sessions;

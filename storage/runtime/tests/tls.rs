@@ -90,3 +90,27 @@ async fn nodes_with_certificates_of_one_authority_commit_and_others_stay_outside
     assert!(refused(&stats) >= begun + 3);
     assert_eq!(commit(&nodes, "g").await, 2);
 }
+
+#[tokio::test]
+async fn nodes_at_neighbouring_steps_of_a_tls_rollout_commit() {
+    let folder = tempfile::tempdir().unwrap();
+    let (chain, key, ca) = make(folder.path(), "127.0.0.1");
+    let required = NodeTls::from_files(&chain, &key, &ca, true).unwrap();
+    let preferred = required.clone().accepting_plaintext();
+    let offered = preferred.clone().dialing_plaintext();
+
+    for pair in [None, Some(offered), Some(preferred), Some(required)].windows(2) {
+        let ids = names("127.0.0.1", 2);
+        let nodes = [0, 1].map(|index| {
+            Node::start(&ids[index], vec![group("g", &ids)], |options| {
+                options.tls.clone_from(&pair[index]);
+            })
+        });
+        assert!(commit(&nodes, "g").await >= 1);
+
+        for (node, other) in nodes.iter().zip(ids.iter().rev()) {
+            let ping = async || node.handle.ping(other.clone(), wait_timeout()).await;
+            eventually_async("a connection in each direction", ping).await;
+        }
+    }
+}

@@ -105,6 +105,9 @@ pub struct PutGrant {
 pub struct PutMessageKey {
     /// Permissions of the key: `admin`, `send:TOPIC`, `consume:TOPIC` or `group:GROUP`.
     pub may: Vec<String>,
+    /// Changes only the permissions of an existing key. The response then has an empty secret.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_secret: bool,
 }
 
 /// A new key. Its secret cannot be read again.

@@ -104,6 +104,7 @@ impl Run for User {
             Command::Key { name, may } => mq::Key::Put {
                 name,
                 permissions: may,
+                keep_secret: false,
             }
             .run(&self.node),
         }?;

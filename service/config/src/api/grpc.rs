@@ -255,6 +255,7 @@ impl Service {
         class: &mut &'static str,
     ) -> Result<Payload, Failure> {
         let request = Request::read(&payload).map_err(|error| unread(&error))?;
+        self.configuration.gate.check_membership()?;
         if let Request::ServerCheck = request {
             return Ok(nacos::server_check(connection));
         }
@@ -269,6 +270,15 @@ impl Service {
             return Ok(response("HealthCheckResponse", Ok(())));
         }
         let caller = &configuration.nacos_caller(payload.header("accessToken"))?;
+        if matches!(
+            request,
+            Request::ConfigQuery(_)
+                | Request::ConfigPublish(_)
+                | Request::ConfigRemove(_)
+                | Request::ConfigListen(_)
+        ) {
+            configuration.gate.check_configurations()?;
+        }
         let change = nacos::change(&request);
         let answer = match request {
             Request::ConfigQuery(query) => {

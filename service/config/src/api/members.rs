@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, header};
+use diwan_role::Availability;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -81,7 +82,8 @@ impl Configuration {
     /// Returns the addresses of the live nodes that a client at `peer` can use.
     ///
     /// The first is the address to which the client sent its request, because that one is known to
-    /// work, also through NAT or a proxy.
+    /// work, also through NAT or a proxy. A node that is cut off cannot tell which nodes are live, so it
+    /// lists all others before itself.
     pub(super) async fn client_addresses(
         &self,
         peer: SocketAddr,
@@ -90,15 +92,20 @@ impl Configuration {
     ) -> Vec<String> {
         let host = headers.get(header::HOST).and_then(|it| it.to_str().ok());
         let own = self.nodes.as_ref().map(|nodes| &**port(&nodes.endpoints));
+        let is_cut_off = self.gate.availability() == Availability::CutOff;
         let mut all = Vec::from_iter(host.or(own).map(str::to_owned));
         if self.nodes.as_ref().is_some_and(|nodes| nodes.lists_peers) {
             for member in self.members().await.iter() {
                 let address = port(&member.endpoints);
                 let is_reachable = peer.ip().to_canonical().is_loopback() || !is_loopback(address);
-                if member.is_up && !member.is_own && is_reachable && !all.contains(address) {
+                let may_be_up = member.is_up || is_cut_off && !address.is_empty();
+                if may_be_up && !member.is_own && is_reachable && !all.contains(address) {
                     all.push(address.clone());
                 }
             }
+        }
+        if is_cut_off {
+            all.reverse();
         }
         all
     }

@@ -3,6 +3,7 @@
 
 mod admin;
 mod apollo;
+mod availability;
 mod connections;
 mod encoded;
 pub mod export_format;
@@ -112,6 +113,7 @@ pub struct Configuration {
     pace: Arc<Pace>,
     refusals: Arc<Rejections>,
     on_change: Arc<OnceLock<OnChange>>,
+    gate: availability::Gate,
     /// Set to true when this node shuts down, which redirects its clients to other nodes.
     stopping: signal::Sender<bool>,
 }
@@ -141,6 +143,7 @@ impl Configuration {
             pace: Arc::default(),
             refusals: Arc::default(),
             on_change: Arc::default(),
+            gate: availability::Gate::default(),
             stopping: signal::Sender::new(false),
         }
     }

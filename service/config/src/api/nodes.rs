@@ -138,6 +138,7 @@ impl Configuration {
     /// Handles another node's [`NODE_CLASS`] request. Returns `None` if the request is malformed.
     pub async fn handle_node_query(&self, content: &[u8]) -> Option<Bytes> {
         let response = match serde_json::from_slice(content).ok()? {
+            NodeQuery::Endpoints if self.gate.check_configurations().is_err() => return None,
             NodeQuery::Endpoints => serde_json::to_vec(&self.nodes.as_ref()?.endpoints),
             NodeQuery::WatchedBy(ip) => serde_json::to_vec(&self.watched_here(&ip)),
             NodeQuery::Load => serde_json::to_vec(&self.load_here()),

@@ -1,7 +1,7 @@
 //! Reads that need more than one lookup: confirmed misses and listener checks.
 //!
-//! A node serves the values that it has even without a leader, because an old value is better than
-//! none. It never reports a value as missing without confirming that with the leader, because
+//! A node serves the values that it has without a leader, until it is cut off (see `availability`).
+//! It never reports a value as missing without confirming that with the leader, because
 //! clients act on that. On "not found" the Nacos client deletes its local snapshot, and the Apollo
 //! client stops trying other nodes. On a server error both keep their value and retry.
 //!

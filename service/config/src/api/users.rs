@@ -264,13 +264,17 @@ async fn remove_access_key(store: Configuration, call: Call) -> Reply<Revision> 
 }
 
 async fn add_message_key(store: Configuration, call: Call) -> Reply<NewSecret> {
-    let PutMessageKey { may } = call.json()?;
+    let PutMessageKey { may, keep_secret } = call.json()?;
     let is_incomplete =
         |right: &&String| right.contains(char::is_whitespace) || right.ends_with(':');
     if let Some(right) = may.iter().find(is_incomplete) {
         return Err(ApiError::invalid(InvalidRight(right.clone())));
     }
-    let secret = random_token();
+    let secret = if keep_secret {
+        current_secret(&store, call.path("name")).await?
+    } else {
+        random_token()
+    };
     let key = format!("{secret} {}", may.join(" "));
     QueueKey::parse(&key).map_err(ApiError::invalid)?;
     let add = UserChange::MessageKey {
@@ -278,7 +282,23 @@ async fn add_message_key(store: Configuration, call: Call) -> Reply<NewSecret> {
         key: Some(key),
     };
     let revision = change(&store, &call, add).await?.revision;
+
+    // A secret is shown only when it is created.
+    let secret = if keep_secret { String::new() } else { secret };
     Ok(Json(NewSecret { revision, secret }))
+}
+
+async fn current_secret(store: &Configuration, name: &str) -> Result<String, ApiError> {
+    // An outdated copy would bring back a secret that has been replaced.
+    if !store.is_ready().await {
+        return Err(ApiError::unavailable("this node cannot reach a leader"));
+    }
+
+    let users = store.store.users();
+    let key = users.message_keys().get(name);
+    let secret = key.and_then(|key| key.split_whitespace().next());
+    let missing = || ApiError::not_found(format!("access key {name} does not exist"));
+    secret.map(str::to_owned).ok_or_else(missing)
 }
 
 async fn remove_message_key(store: Configuration, call: Call) -> Reply<Revision> {

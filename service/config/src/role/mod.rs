@@ -15,8 +15,8 @@ use diwan_archive::Status;
 use diwan_metrics::Readings;
 use diwan_role::settings::ConfigError;
 use diwan_role::{
-    Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport,
-    role_section,
+    Availability, Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage,
+    Task, TlsSupport, role_section,
 };
 use diwan_service_host::{Options, Service as _};
 
@@ -84,6 +84,12 @@ role_section! { config: Config {
     context_path: String = "/nacos".to_owned(),
     /// Apollo config service API
     apollo: SocketAddr = APOLLO,
+    /// Nacos HTTP address in the other nodes' server lists, as HOST:PORT, if it differs from the
+    /// listen address
+    advertise: Option<String> = None,
+    /// Apollo address in the other nodes' server lists, as HOST:PORT, if it differs from the listen
+    /// address
+    advertise_apollo: Option<String> = None,
     /// list all live nodes in /services/config and /nacos/serverlist; turn it off behind a load balancer
     list_peers: bool = true,
     /// require Nacos clients to log in and Apollo clients to sign their requests
@@ -102,6 +108,18 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
                 "config.{key} = {addr}: any client that reaches this address could read and \
                  change every configuration; set config.login = true, or set config.open = \
                  true to allow this"
+            )));
+        }
+    }
+    for (key, address) in [
+        ("advertise", &table.advertise),
+        ("advertise_apollo", &table.advertise_apollo),
+    ] {
+        let Some(address) = address else { continue };
+        let (host, port) = address.rsplit_once(':').unwrap_or_default();
+        if host.is_empty() || host.contains('/') || port.parse::<u16>().is_err() {
+            return Err(ConfigError(format!(
+                "config.{key} = {address:?}: use HOST:PORT"
             )));
         }
     }
@@ -133,12 +151,23 @@ fn grpc(http: SocketAddr) -> SocketAddr {
 }
 
 /// Returns the address at which clients reach a port of this node.
-fn client_address(node: &Node, listen: SocketAddr) -> String {
+fn client_address(node: &Node, listen: SocketAddr, advertise: Option<&str>) -> String {
+    if let Some(advertise) = advertise {
+        return advertise.to_owned();
+    }
     match node.host.trim_matches(['[', ']']).parse() {
         _ if !listen.ip().is_unspecified() => listen.to_string(),
         Ok(ip) => SocketAddr::new(ip, listen.port()).to_string(),
         Err(_) => format!("{}:{}", node.host, listen.port()),
     }
+}
+
+/// Waits until this node's copy of the log is current, and then makes it available. It is safe to
+/// cancel the wait.
+async fn load(node: &Node, configuration: &Configuration) {
+    users::load(node, configuration).await;
+    configuration.mark_loaded();
+    local::offer(node, configuration);
 }
 
 impl Config {
@@ -151,8 +180,9 @@ impl Config {
         let configuration = Configuration::start(
             options,
             self.validate_format,
-            self.login.then(|| node.users.clone()),
-        );
+            self.login.then(|| users::with_saved_copy(&node)),
+        )
+        .following(node.view.watch_availability(GROUP));
         configuration.on_change(node.ports.audit(grpc(self.nacos), "Nacos"));
         let configuration = configuration.among(Nodes {
             name: node.name.clone(),
@@ -160,8 +190,8 @@ impl Config {
             caller: node.cluster.caller(WATCHERS_CLASS, CALL_TIMEOUT),
             node_caller: node.cluster.caller(NODE_CLASS, NODE_QUERY_TIMEOUT),
             endpoints: Endpoints {
-                nacos: client_address(&node, self.nacos),
-                apollo: client_address(&node, self.apollo),
+                nacos: client_address(&node, self.nacos, self.advertise.as_deref()),
+                apollo: client_address(&node, self.apollo, self.advertise_apollo.as_deref()),
             },
             lists_peers: self.list_peers,
         });
@@ -174,21 +204,18 @@ impl Config {
                 }
             }),
         );
-        users::load(&node, &configuration).await;
-        local::offer(&node, &configuration);
-        let nacos = self.serve_nacos(&node, &configuration).await;
-        let apollo = api::apollo(configuration.clone());
-        let apollo = node
-            .ports
-            .serve_under("config.apollo", self.apollo, &APOLLO_PATHS, apollo)
-            .await;
-        for (key, addr, listens) in [
-            ("config.nacos", self.nacos, nacos),
-            ("config.apollo", self.apollo, apollo.map(drop)),
-        ] {
-            node.ports
-                .served("configuration service", (key, addr), listens)?;
+
+        let mut availability = node.view.watch_availability(GROUP);
+        // Without a majority, the ports open before the log is loaded and serve only discovery.
+        let is_loaded = tokio::select! {
+            () = load(&node, &configuration) => true,
+            _ = availability.wait_for(|current| *current != Availability::Serving) => false,
+        };
+        self.open_ports(&node, &configuration).await?;
+        if !is_loaded {
+            load(&node, &configuration).await;
         }
+
         // Other nodes list this one only after its ports are open.
         let (queried, runtime) = (configuration.clone(), tokio::runtime::Handle::current());
         node.cluster.serve(
@@ -208,11 +235,34 @@ impl Config {
 }
 
 impl Config {
+    async fn open_ports(
+        &self,
+        node: &Node,
+        configuration: &Configuration,
+    ) -> Result<(), RoleError> {
+        let nacos = self.serve_nacos(node, configuration).await;
+        let apollo = configuration.unless_outdated(api::apollo(configuration.clone()));
+        let apollo = node
+            .ports
+            .serve_under("config.apollo", self.apollo, &APOLLO_PATHS, apollo)
+            .await;
+
+        for (key, addr, listens) in [
+            ("config.nacos", self.nacos, nacos),
+            ("config.apollo", self.apollo, apollo.map(drop)),
+        ] {
+            node.ports
+                .served("configuration service", (key, addr), listens)?;
+        }
+        Ok(())
+    }
+
     /// Starts the Nacos HTTP and gRPC listeners, which serve both configuration and naming
     /// requests.
     async fn serve_nacos(&self, node: &Node, configuration: &Configuration) -> std::io::Result<()> {
         let listener = node.ports.listen("config.nacos", grpc(self.nacos))?;
-        let http = api::guarded(configuration.clone(), api::nacos(configuration.clone()));
+        let http = configuration.unless_outdated(api::nacos(configuration.clone()));
+        let http = api::guarded(configuration.clone(), http);
         let http = http.merge(api::nacos_without_login(configuration.clone()));
         let bound = node
             .ports

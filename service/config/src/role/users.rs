@@ -1,11 +1,14 @@
 //! Loading of users from the `config` log. A node that serves no configurations also runs this log
 //! if it needs the users.
 
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use diwan_auth::{Authenticator, UserStore, Users};
 use diwan_metrics::Readings;
-use diwan_role::{Node, Prepared, Role, RoleError, Running, Storage, Task};
+use diwan_role::{Node, Prepared, Role, RoleError, Running, Storage, Task, state_file};
 
 use super::GROUP;
 use crate::api::Configuration;
@@ -13,6 +16,9 @@ use crate::state::Configs;
 
 /// Interval of the warning that the log has no leader yet.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// Name of the file with the last applied users. A node that restarts without a leader cannot read
+/// them from its log, because it does not know which entries are committed.
+const SAVED_USERS: &str = "users";
 
 /// Waits until this node's copy of the log is current, and then enables logins on all ports.
 pub(crate) async fn load(node: &Node, configuration: &Configuration) {
@@ -23,6 +29,31 @@ pub(crate) async fn load(node: &Node, configuration: &Configuration) {
         );
     }
     node.users.attach(configuration.user_store());
+    tokio::spawn(keep_copy_saved(
+        node.data.join(SAVED_USERS),
+        configuration.user_store(),
+    ));
+}
+
+/// Returns an authenticator that uses the users from before the restart until the log is loaded.
+/// Only discovery is served during that time.
+pub(crate) fn with_saved_copy(node: &Node) -> Authenticator {
+    let saved = state_file::load::<Users>(&node.data.join(SAVED_USERS));
+    node.users.with_fallback(saved.map(Arc::new))
+}
+
+async fn keep_copy_saved(path: PathBuf, store: impl UserStore) {
+    loop {
+        let users = store.users();
+        if let Err(error) = state_file::save(&path, &*users).await {
+            tracing::warn!(path = %path.display(), %error, "cannot save the users; will retry");
+            // An outdated copy could admit a deleted user. There may be no copy to remove.
+            let _ = std::fs::remove_file(&path);
+            tokio::time::sleep(WARNING_INTERVAL).await;
+            continue;
+        }
+        store.changed(&users).await;
+    }
 }
 
 /// Returns the role for a node that runs with `--no-config` but requires logins. The role opens no

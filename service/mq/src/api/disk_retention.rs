@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::Messages;
+use super::retention_policy::RetentionPolicy;
 use crate::state::{Command, CommandResult, Name, Retention};
 
 /// Interval between checks of the free disk space.
@@ -63,7 +64,7 @@ impl Messages {
     /// messages early while space is low.
     pub(super) async fn watch_room(self) {
         let settings = self.settings();
-        let (folder, _) = &settings.disk;
+        let folder = &settings.data;
         let mut expired = None::<Instant>;
         loop {
             sleep(EVERY).await;
@@ -99,9 +100,10 @@ impl Messages {
             if is_short
                 && self.expires_early()
                 && expired.is_none_or(|at| at.elapsed() >= EXPIRE_EVERY)
+                && let Some(policy) = self.retention_policy()
             {
                 expired = Some(Instant::now());
-                self.expire_consumed(KEEP_MS_MIN).await;
+                self.expire_consumed(policy.rule, KEEP_MS_MIN).await;
             }
         }
     }
@@ -109,20 +111,24 @@ impl Messages {
     /// Periodically deletes expired messages, and shortens the retention of consumed messages while
     /// disk usage exceeds its threshold.
     pub(super) async fn expire(self) {
-        let settings = &self.0.settings;
-        let (data, share_max) = &settings.disk;
-        let usual_ms = settings.keep.as_millis() as u64;
-        let mut sooner_ms = usual_ms;
+        let mut sooner_ms = u64::MAX;
         loop {
             sleep(super::EXPIRE_EVERY).await;
+            // A node that lags may not know all members.
+            if !self.read().await {
+                continue;
+            }
+            let Some(RetentionPolicy { rule, disk_percent }) = self.retention_policy() else {
+                tracing::warn!(
+                    "this node deletes no messages until all members have reported their retention; \
+                     start, upgrade or remove the member that has not"
+                );
+                continue;
+            };
+
             let totals = || self.state().lock().totals().clone();
             let before = totals();
-            let rule = Retention {
-                keep_ms: usual_ms,
-                even_unconsumed: settings.even_unconsumed,
-                keeps_unread: settings.keeps_unread,
-            };
-            self.delete_expired(rule).await;
+            self.delete_expired(rule, rule.keep_ms).await;
             // Wait until this node has applied the deletions, so that its totals include them.
             self.read().await;
             let lost = totals().lost.saturating_sub(before.lost);
@@ -140,13 +146,13 @@ impl Messages {
                      mq.keep_unread to keep them"
                 );
             }
-            let used = room(data)
+            let used = room(&self.settings().data)
                 .and_then(|(free, all)| (100 * all.saturating_sub(free)).checked_div(all));
             match used {
-                Some(share) if share > *share_max && self.expires_early() => {
+                Some(share) if share > disk_percent && self.expires_early() => {
                     // Halve the retention time on each pass, so that the oldest messages are
                     // deleted first and no more are deleted than necessary.
-                    sooner_ms = (sooner_ms / 2).max(KEEP_MS_MIN);
+                    sooner_ms = (sooner_ms.min(rule.keep_ms) / 2).max(KEEP_MS_MIN);
                     let oldest_topic = self.oldest_topic().await;
                     tracing::warn!(
                         share,
@@ -154,11 +160,16 @@ impl Messages {
                         keep_s = sooner_ms / 1_000,
                         "disk usage is above the threshold: deleting consumed messages early"
                     );
-                    self.expire_consumed(sooner_ms).await;
+                    self.expire_consumed(rule, sooner_ms).await;
                 }
-                _ => sooner_ms = usual_ms,
+                _ => sooner_ms = u64::MAX,
             }
         }
+    }
+
+    fn retention_policy(&self) -> Option<RetentionPolicy> {
+        let settings = self.settings();
+        RetentionPolicy::of(&settings.members.borrow(), &settings.view)
     }
 
     /// Returns whether a full disk shortens the retention time. With a tier it does not, because
@@ -175,7 +186,7 @@ impl Messages {
 
     /// Submits the commands that delete expired messages. No other function submits them. After a
     /// failure, the next periodic call deletes the remaining messages.
-    async fn delete_expired(&self, rule: Retention) {
+    async fn delete_expired(&self, rule: Retention, horizon_ms: u64) {
         let host = &self.0.host;
         if !self.state().lock().has_version_4() {
             let expire = Command::Expire {
@@ -186,7 +197,6 @@ impl Messages {
             let _ = host.submit(expire).await;
             return;
         }
-        let horizon_ms = self.settings().keep.as_millis() as u64;
         let batch = |from| Command::ExpireBatch {
             rule,
             horizon_ms,
@@ -200,16 +210,15 @@ impl Messages {
 
     /// Frees disk space by deleting consumed messages older than `keep_ms`, before the configured
     /// retention time has passed.
-    async fn expire_consumed(&self, keep_ms: u64) {
-        let settings = self.settings();
+    async fn expire_consumed(&self, configured: Retention, keep_ms: u64) {
         let rule = Retention {
             keep_ms,
             even_unconsumed: false,
             // Messages that no group reads are unconsumed, so they are deleted early only if the
             // operator has set `mq.drop_unconsumed`.
-            keeps_unread: settings.keeps_unread || !settings.even_unconsumed,
+            keeps_unread: configured.keeps_unread || !configured.even_unconsumed,
         };
-        self.delete_expired(rule).await;
+        self.delete_expired(rule, configured.keep_ms).await;
         // Disk space is freed only when a snapshot lets the log be truncated. From log version 4
         // on, sealing requests that snapshot.
         if !self.state().lock().has_version_4() {

@@ -25,6 +25,7 @@ mod produce;
 mod read_ahead;
 mod readers;
 mod remoting;
+mod retention_policy;
 mod route;
 mod scan;
 mod signed_date;
@@ -108,6 +109,12 @@ pub struct Settings {
     pub members: watch::Receiver<Vec<String>>,
     /// Broker name reported to clients.
     pub broker_name: String,
+    /// Number of additional broker names in routes, under which other nodes accept sends.
+    pub retry_brokers: usize,
+    /// The availability of this log on this node.
+    pub availability: watch::Receiver<diwan_role::Availability>,
+    /// The source of the members' retention settings.
+    pub view: Arc<diwan_role::ClusterView>,
     /// Cluster name reported to clients, together with [`Settings::broker_name`].
     pub cluster: String,
     /// Registration with external name servers, and of other brokers.
@@ -118,19 +125,16 @@ pub struct Settings {
     pub creates_topics: bool,
     /// Retention time of messages.
     pub keep: Duration,
-    /// Data directory, and the disk usage in percent above which messages that all groups have
-    /// consumed are deleted early.
-    pub disk: (PathBuf, u64),
+    /// The data directory, whose disk is monitored.
+    pub data: PathBuf,
+    /// This node's `mq.disk_percent`.
+    pub disk_percent: u64,
     /// Minimum free disk space, in bytes. Below it, sends are rejected.
     pub reserve_bytes: u64,
     /// Size of a log segment, in bytes.
     pub segment_bytes: u64,
     /// Size of the newest tiered segments that also stay on the local disk, in bytes.
     pub tier_local_bytes: u64,
-    /// Whether expired messages are deleted even if a consumer group has not consumed them.
-    pub even_unconsumed: bool,
-    /// Whether to keep expired messages in queues where no consumer group has an offset.
-    pub keeps_unread: bool,
     /// Schedule of transaction checks.
     pub checks: Checks,
     /// Whether retried sends are deduplicated.

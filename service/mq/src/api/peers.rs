@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 
 use super::Messages;
@@ -14,10 +14,21 @@ use crate::state::Addresses;
 /// Interval between reachability probes of the other nodes.
 const EVERY: Duration = Duration::from_secs(1);
 const PEER_TIMEOUT: Duration = Duration::from_millis(300);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Broker addresses that failed the last reachability probe.
 #[derive(Default)]
 pub(super) struct Silent(Mutex<BTreeSet<String>>);
+
+/// A node without a majority accepts a connection, but closes it immediately.
+async fn accepts_clients(address: &str) -> bool {
+    let Ok(Ok(connection)) = timeout(PEER_TIMEOUT, TcpStream::connect(address)).await else {
+        return false;
+    };
+    timeout(CLOSE_TIMEOUT, connection.peek(&mut [0]))
+        .await
+        .is_err()
+}
 
 impl Messages {
     /// Returns the other members and their client addresses, with reachable nodes first.
@@ -54,23 +65,25 @@ impl Messages {
 
     /// Returns the broker address of the member whose name sorts first. Every node uses it in
     /// offset message IDs, so a message has the same ID on all nodes.
-    fn first_host(&self) -> Option<SocketAddr> {
+    async fn first_host(&self) -> Option<SocketAddr> {
         let first = self.settings().members.borrow().iter().min().cloned()?;
-        let state = self.state().lock();
-        state.nodes().get(&first)?.broker.parse().ok()
+        let address = self.state().lock().nodes().get(&first)?.broker.clone();
+
+        // An ID holds an IP address, so a host name is resolved. IPv4 addresses sort first.
+        let resolved = timeout(EVERY, lookup_host(address)).await.ok()?;
+        resolved.ok()?.min()
     }
 
     /// Periodically probes the other nodes and updates the address used in offset message IDs.
     pub(super) async fn look_for_others(self) {
         loop {
-            if let Some(first) = self.first_host() {
+            if let Some(first) = self.first_host().await {
                 let host = self.0.store_host.lock();
                 *host.unwrap_or_else(PoisonError::into_inner) = first;
             }
             let others = self.others();
             for (_, at) in &others {
-                let connected = timeout(PEER_TIMEOUT, TcpStream::connect(&at.broker)).await;
-                let answers = matches!(connected, Ok(Ok(_)));
+                let answers = accepts_clients(&at.broker).await;
                 let silent = self.0.silent.0.lock();
                 let mut silent = silent.unwrap_or_else(PoisonError::into_inner);
                 if answers {

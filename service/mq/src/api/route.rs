@@ -23,13 +23,6 @@ const ROUTE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Source:
 /// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/topic/TopicValidator.java
 const AUTO_TOPIC: &str = "TBW102";
-/// The queues of an additional broker name. It also has one read queue, because a producer that
-/// creates the topic uses the read queue count as its write queue count.
-const STAND_IN_QUEUES: Queues = Queues {
-    read: 1,
-    write: 1,
-    perm: WRITABLE,
-};
 
 impl Messages {
     /// Returns this log's broker entry for a route. The leader's address comes first, as broker ID
@@ -57,9 +50,9 @@ impl Messages {
     /// Returns additional broker names under which the other nodes accept sends.
     ///
     /// When a broker does not respond, a producer immediately tries another broker name, but it
-    /// refreshes its route only after 30 s. The number of names stays the same when nodes fail,
+    /// refreshes its route only after 30 s. The number of names does not depend on the members,
     /// because producers select a queue by its index in the route.
-    fn stand_ins(&self) -> Vec<Broker> {
+    fn retry_brokers(&self) -> Vec<Broker> {
         let addresses = self.addresses();
         let living = self
             .others()
@@ -67,12 +60,12 @@ impl Messages {
             .filter(|(_, at)| self.answers(at))
             .count()
             + 1;
-        let stand_ins = (1..addresses.len()).map(|number| Broker {
+        let brokers = (1..=self.settings().retry_brokers).map(|number| Broker {
             name: format!("{}-{number}", self.settings().broker_name),
             cluster: self.settings().cluster.clone(),
-            addresses: [(0, addresses[number % living].clone())].into(),
+            addresses: [(0, addresses[number % living.min(addresses.len())].clone())].into(),
         });
-        stand_ins.collect()
+        brokers.collect()
     }
 
     /// Returns whether a broker name is this log's, or has the form of one of its additional names.
@@ -80,8 +73,8 @@ impl Messages {
         let suffix = name.strip_prefix(&self.settings().broker_name);
         suffix.is_some_and(|suffix| {
             let number = suffix.strip_prefix('-').map(str::parse::<usize>);
-            let nodes = self.settings().members.borrow().len();
-            suffix.is_empty() || matches!(number, Some(Ok(number)) if (1..nodes).contains(&number))
+            let numbers = 1..=self.settings().retry_brokers;
+            suffix.is_empty() || matches!(number, Some(Ok(number)) if numbers.contains(&number))
         })
     }
 
@@ -102,8 +95,14 @@ impl Messages {
                 && !self.federation().read_only().contains(&broker.name);
             route.add(broker, queues);
             if is_writable && !is_shared && !name.starts_with('%') {
-                for stand_in in log.stand_ins() {
-                    route.add(stand_in, STAND_IN_QUEUES);
+                // Each name has all queues, so that they stay evenly used. It also lists the read
+                // queues, because a producer that creates the topic uses their number.
+                let write_only = Queues {
+                    perm: WRITABLE,
+                    ..queues
+                };
+                for broker in log.retry_brokers() {
+                    route.add(broker, write_only);
                 }
             }
         }

@@ -18,7 +18,7 @@ use diwan_role::secrets::users;
 use diwan_role::settings::{ConfigError, within};
 use diwan_role::{
     Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport,
-    role_section,
+    WithoutMajority, role_section,
 };
 use diwan_service_host::{Options, Service as _};
 
@@ -59,6 +59,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
         "users_file",
         "cluster",
         "broker_name",
+        "retry_brokers",
         "logs",
         "delay_levels",
         "transaction_check_after_ms",
@@ -68,11 +69,9 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
 };
 
 const fn port(key: &'static str) -> PortKind {
-    PortKind::new(key, TlsSupport::Full, &[&["mq.login", "mq.users_file"]]).on_loopback_unless(&[
-        "login",
-        "users_file",
-        "open",
-    ])
+    PortKind::new(key, TlsSupport::Full, &[&["mq.login", "mq.users_file"]])
+        .without_majority(WithoutMajority::Close)
+        .on_loopback_unless(&["login", "users_file", "open"])
 }
 
 role_section! { mq: Config {
@@ -93,6 +92,9 @@ role_section! { mq: Config {
     cluster: String = "DefaultCluster".to_owned(),
     /// broker name that clients see; it must differ between broker groups that share name servers
     broker_name: String = "diwan".to_owned(),
+    /// number of additional broker names under which routes list all queues on other nodes, so that
+    /// producers retry there immediately when the leader fails
+    retry_brokers: u8 = 0,
     /// external name servers, as HOST:PORT, with which every node registers as a broker
     register_with: Vec<String> = Vec::new(),
     /// file with one line, an access key and its secret, that signs the registrations
@@ -154,6 +156,7 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
         }
     }
     within("mq.logs", table.logs.into(), 1, GROUPS.len() as u64)?;
+    within("mq.retry_brokers", table.retry_brokers.into(), 0, 8)?;
     within("mq.keep_hours", table.keep_hours, 1, 24 * 36_500)?;
     within("mq.disk_percent", table.disk_percent, 1, 100)?;
     let checks = [
@@ -299,17 +302,19 @@ impl Queue {
                 0 => table.broker_name.clone(),
                 number => format!("{}_{number}", table.broker_name),
             },
+            retry_brokers: table.retry_brokers.into(),
+            availability: node.view.watch_availability(group),
+            view: node.view.clone(),
             cluster: table.cluster.clone(),
             federation: self.federation.clone(),
             delay_levels: self.delay_levels.clone(),
             creates_topics: table.create_topics,
             keep: Duration::from_secs(3_600 * table.keep_hours),
-            disk: (node.data.clone(), table.disk_percent),
+            data: node.data.clone(),
+            disk_percent: table.disk_percent,
             reserve_bytes: table.reserve_mb.saturating_mul(1 << 20),
             segment_bytes: node.segment_bytes.into(),
             tier_local_bytes: table.tier_local_mb.saturating_mul(1 << 20),
-            even_unconsumed: table.drop_unconsumed,
-            keeps_unread: table.keep_unread,
             checks: Checks {
                 first_ms: table.transaction_check_after_ms,
                 every_ms: table.transaction_check_every_ms,

@@ -256,6 +256,7 @@ fn among_nodes(observe: Observe, node: &Node) -> Observe {
 
 fn grpc(node: &Node, addr: SocketAddr, router: Router) -> io::Result<()> {
     let listener = node.ports.listen("observe.otlp_grpc", addr)?;
+    let router = diwan_role::unless_suspended(node.ports.policy("observe.otlp_grpc"), router);
     tokio::spawn(serve_in(&CLIENT_CONNECTIONS, listener, router));
     Ok(())
 }

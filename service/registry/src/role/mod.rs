@@ -17,7 +17,8 @@ use diwan_registry_wire::nodes::NODES_CLASS as CLASS;
 use diwan_role::settings::{ConfigError, within};
 use diwan_role::{
     LogSpec, NacosPeer, Node, OwnInstance, PortKind, Prepared, RegisteredInstance, RegistryService,
-    Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport, role_section, secrets,
+    Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport, WithoutMajority,
+    role_section, secrets,
 };
 use diwan_service_host::Signals;
 
@@ -44,8 +45,10 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     shared_logins: &["access_keys_file"],
     // Access keys do not protect these ports, because subscribers never sign.
     ports: &[
-        PortKind::new("registry.listen", TlsSupport::None, &[]),
-        PortKind::new("registry.session_http", TlsSupport::Offered, &[]),
+        PortKind::new("registry.listen", TlsSupport::None, &[])
+            .without_majority(WithoutMajority::Pause),
+        PortKind::new("registry.session_http", TlsSupport::Offered, &[])
+            .without_majority(WithoutMajority::Pause),
         PortKind::new("registry.meta_http", TlsSupport::Full, &[]),
         PortKind::new("registry.mosn", TlsSupport::Offered, &[]),
     ],

@@ -80,6 +80,7 @@ async fn nodes_list_themselves_only_while_no_foreign_server_has_their_name() {
     let nodes = Cluster::new(&["a", "b"]).start_all().await;
     for (port, node) in (1..).zip(&nodes) {
         node.0.registry.register_exclusively(OwnInstance {
+            availability: tokio::sync::watch::channel(Default::default()).1,
             namespace: "public".into(),
             group: String::new(),
             service: "orders".into(),

@@ -23,7 +23,7 @@ use diwan_role::secrets::users;
 use diwan_role::settings::{ConfigError, within};
 use diwan_role::{
     LogSpec, Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task,
-    TlsSupport, role_section,
+    TlsSupport, WithoutMajority, role_section,
 };
 use diwan_trace::SpanContext;
 use tokio::sync::mpsc;
@@ -65,6 +65,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
         TlsSupport::Full,
         &[&["saga.login", "saga.users_file"]],
     )
+    .without_majority(WithoutMajority::Close)
     .on_loopback_unless(&["login", "users_file"])],
     is_audited,
     admin_body_bytes_max: crate::lang::MACHINE_BYTES_MAX,

@@ -16,7 +16,7 @@ use diwan_net::ClientTls;
 use diwan_role::settings::ConfigError;
 use diwan_role::{
     Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport,
-    role_section,
+    WithoutMajority, role_section,
 };
 use diwan_service_host::{Options, Service as _};
 use jiff::tz::TimeZone;
@@ -64,6 +64,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     shared_logins: &["login"],
     ports: &[
         PortKind::new("job.listen", TlsSupport::Full, &[&["job.access_token"]])
+            .without_majority(WithoutMajority::Close)
             .on_loopback_unless(&["access_token"]),
     ],
     body_rules,

@@ -66,6 +66,7 @@ pub(super) fn register(node: &Node, table: &Tx, advertise: &str) {
         host: host.trim_matches(['[', ']']).to_owned(),
         port,
         conflict: CONFLICT,
+        availability: node.view.watch_availability(super::GROUP),
     };
     let registry = node.registry.clone();
     tokio::spawn(async move {

@@ -20,7 +20,7 @@ use diwan_role::secrets::users;
 use diwan_role::settings::ConfigError;
 use diwan_role::{
     LogSpec, Node, PortKind, Prepared, Role, RoleDescriptor, RoleError, Running, Storage, Task,
-    TlsSupport, role_section,
+    TlsSupport, WithoutMajority, role_section,
 };
 use diwan_service_host::Service as _;
 use tokio::sync::mpsc;
@@ -48,12 +48,13 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
     shared_logins: &["login"],
     own_logins: &["users_file"],
     ports: &[
-        PortKind::new("tx.listen", TlsSupport::None, &[]),
+        PortKind::new("tx.listen", TlsSupport::None, &[]).without_majority(WithoutMajority::Close),
         PortKind::new(
             "tx.http",
             TlsSupport::Full,
             &[&["tx.login", "tx.users_file"]],
         )
+        .without_majority(WithoutMajority::Close)
         .on_loopback_unless(&["login", "users_file"]),
     ],
     after_restore: Some(|wall_ms| Coordinator::encode(&[state::Kind::Restored(wall_ms).into()])),

@@ -1,8 +1,8 @@
-//! Separation of a restored cluster from the original one.
+//! Separation of a restored or recovered cluster from the original one.
 //!
-//! After a restore, members of the old cluster may still run under the same names. Members of the
-//! new cluster therefore append its name to all group names in their messages, and reject messages
-//! without that suffix.
+//! After a restore or a forced recovery, members of the old cluster may still run under the same
+//! names. Members of the new cluster therefore append its name to all group names in their messages,
+//! and reject messages without that suffix.
 
 use std::borrow::Cow;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,7 +10,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use diwan_raft::{Identity, PeerId, Raft};
 
 use super::Node;
+use crate::directory::DirectoryError;
 use crate::group::Hosted;
+use crate::handle::NodeHandle;
 
 /// Separator between a group name and the cluster suffix.
 const MARK: char = '@';
@@ -20,7 +22,36 @@ pub(crate) fn without_cluster(name: &str) -> &str {
     name.rsplit_once(MARK).map_or(name, |(group, _)| group)
 }
 
+impl NodeHandle {
+    /// Returns the cluster's suffix, which may be empty. Returns `None` if the node has stopped.
+    pub async fn cluster_suffix(&self) -> Option<String> {
+        self.ask(|node| node.shared.directory().cluster().unwrap_or("").to_owned())
+            .await
+    }
+
+    /// See [`Raft::set_electable`].
+    pub fn set_electable(&self, group: &str, is_electable: bool) {
+        let name = group.to_owned();
+        self.of(group).run(move |node| {
+            if let Some(place) = node.place_of(&name) {
+                node.with_group(place, |hosted| {
+                    hosted.group.raft_mut().set_electable(is_electable)
+                });
+            }
+        });
+    }
+}
+
 impl Node {
+    /// Stores a new suffix. The node then exchanges Raft messages only with nodes that also have it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the data directory cannot be written.
+    pub fn set_cluster_suffix(&self, suffix: &str) -> Result<(), DirectoryError> {
+        self.shared.directory().set_cluster(suffix)
+    }
+
     /// Returns a group's name as used in messages, with the cluster suffix if there is one.
     pub(crate) fn name_for_members<'a>(&self, group: &'a str) -> Cow<'a, str> {
         match self.shared.directory().cluster() {
@@ -36,9 +67,8 @@ impl Node {
         let marked = said.rsplit_once(MARK);
         match (own, marked) {
             (Some(own), Some((group, cluster))) if own == cluster => self.place_of(group),
-            (Some(_), _) => None,
             (None, _) if self.place_of(said).is_some() => self.place_of(said),
-            (None, Some((group, cluster))) if !self.shared.has_log.load(Relaxed) => {
+            (_, Some((group, cluster))) if !self.shared.has_log.load(Relaxed) => {
                 let place = self.place_of(group)?;
                 let joined = self.shared.directory().set_cluster(cluster);
                 if let Err(error) = joined {
@@ -47,7 +77,7 @@ impl Node {
                 }
                 Some(place)
             }
-            (None, _) => None,
+            _ => None,
         }
     }
 

@@ -94,7 +94,7 @@ impl Node {
         });
     }
 
-    fn reply(&self, reply: Reply, body: diwan_raft::Body, own: Option<Identity>) {
+    pub(super) fn reply(&self, reply: Reply, body: diwan_raft::Body, own: Option<Identity>) {
         let mut message = wire::answer(body, reply.kind());
         identity::attach(&mut message, own);
         match reply {
@@ -270,6 +270,15 @@ impl Node {
         let token = Token(self.next_token.get());
         self.next_token.set(token.0 + 1);
         self.responders.borrow_mut().insert(token, reply);
+
+        match self.unconfirmed_term(place, &request) {
+            Some(term) => self.step_if_confirmed(place, token, request, term),
+            None => self.step(place, token, request),
+        }
+    }
+
+    /// Passes a request to its group. The response is sent to the responder of `token`.
+    pub(super) fn step(&self, place: usize, token: Token, request: wire::Request) {
         let now = clock::now();
         self.with_group(place, |hosted| {
             hosted.group.advance(now);

@@ -100,6 +100,9 @@ pub(super) enum Key {
         /// `admin`, `send:TOPIC`, `consume:TOPIC` or `group:GROUP`; a name may end with `*`
         #[arg(required = true)]
         permissions: Vec<String>,
+        /// Change only the permissions of an existing key, so that its clients keep working
+        #[arg(long)]
+        keep_secret: bool,
     },
     /// Delete an access key
     Delete {
@@ -114,11 +117,21 @@ impl Key {
         let api = node.api("/config/v1");
         match self {
             Self::List => api.get(&["users"]).print(keys),
-            Self::Put { name, permissions } => {
-                let request = api.put(&["message-keys", &name]);
-                request
-                    .json(&PutMessageKey { may: permissions })
-                    .print(|key: NewSecret| key.secret + "\n")
+            Self::Put {
+                name,
+                permissions,
+                keep_secret,
+            } => {
+                let key = PutMessageKey {
+                    may: permissions,
+                    keep_secret,
+                };
+                let request = api.put(&["message-keys", &name]).json(&key);
+                if keep_secret {
+                    request.confirm(format!("Changed the permissions of access key {name}."))
+                } else {
+                    request.print(|key: NewSecret| key.secret + "\n")
+                }
             }
             Self::Delete { name } => api
                 .delete(&["message-keys", &name])

@@ -17,6 +17,7 @@ use diwan_rocketmq::name_server::{
     DataVersion, MEMBERS_FIELD, Queues, TopicTable, code, read_brokers,
 };
 use diwan_rocketmq::{Command, Route, body_crc};
+use diwan_role::Availability;
 use tokio::time::{Instant, sleep};
 
 use super::connection::{Connection, NameServerError};
@@ -69,6 +70,14 @@ pub(super) async fn run(messages: Messages, address: String) {
     };
     let (mut previous, mut due, mut last_error) = (None, Instant::now(), None);
     loop {
+        // A name server removes a broker whose connection closes.
+        if *registrar.messages.settings().availability.borrow() != Availability::Serving {
+            registrar.connection = None;
+            previous = None;
+            sleep(POLL_EVERY).await;
+            continue;
+        }
+
         let began = Instant::now();
         let current = registrar.fingerprint();
         let pause = (began.elapsed() * POLL_COST_FACTOR).clamp(POLL_EVERY, POLL_EVERY_MAX);

@@ -174,7 +174,7 @@ impl Pass {
             } else if examined.get(&segment.last) == Some(&(estimate, is_short)) {
                 continue;
             }
-            let free = disk_retention::room(&self.messages.settings().disk.0);
+            let free = disk_retention::room(&self.messages.settings().data);
             let (state, free) = (self.state.clone(), free.map_or(u64::MAX, |(free, _)| free));
             let rewrite = self.in_store(segment, move |store, segment| {
                 let bytes = store.message_bytes(segment)?;

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use diwan_nacos::Instance;
-use diwan_role::OwnInstance;
+use diwan_role::{Availability, OwnInstance};
+use tokio::sync::watch;
 
 use super::identity::Kind;
 use super::names::Name;
@@ -22,6 +23,7 @@ pub(super) struct Listing {
     service: ServiceName,
     instance: Instance,
     conflict: &'static str,
+    availability: watch::Receiver<Availability>,
     /// The revision of the service that was last examined.
     revision: Option<u64>,
     has_conflict: bool,
@@ -42,11 +44,20 @@ impl Handle {
                 ..Instance::default()
             },
             conflict: own.conflict,
+            availability: own.availability.clone(),
             revision: None,
             has_conflict: false,
         };
         let add = move |shared: &std::rc::Rc<Shared>| shared.nacos.own.borrow_mut().push(listing);
         let _ = self.tasks.send(Box::new(add));
+
+        let mut availability = own.availability;
+        let tasks = self.tasks.clone();
+        tokio::spawn(async move {
+            while availability.changed().await.is_ok() {
+                let _ = tasks.send(Box::new(|shared| shared.list_own_instances_again()));
+            }
+        });
     }
 
     /// Removes this node's own instances, so that they do not stay listed for a whole lease.
@@ -98,7 +109,7 @@ impl Listing {
 }
 
 impl Shared {
-    /// Makes this node list its instances again after an operator has lifted a restriction.
+    /// Makes this node examine its instances again after a restriction has changed.
     pub(in crate::api) fn list_own_instances_again(&self) {
         for listing in &mut *self.nacos.own.borrow_mut() {
             listing.revision = None;
@@ -118,12 +129,14 @@ impl Shared {
             let foreign = listing.foreign(&registry.presented(service));
             let listed = registry.registration(service, &id).map(|it| it.holder);
             drop(registry);
-            if foreign.is_empty() && listed != Some(crate::state::Holder::Connection) {
+            let is_wanted =
+                foreign.is_empty() && *listing.availability.borrow() == Availability::Serving;
+            if is_wanted && listed != Some(crate::state::Holder::Connection) {
                 let data = listing.name.write(&listing.instance);
                 if let Err(error) = self.publish_data(self.local(), service, &id, data) {
                     tracing::warn!(%error, %service, "cannot list this node in the registry");
                 }
-            } else if !foreign.is_empty() && listed.is_some() {
+            } else if !is_wanted && listed.is_some() {
                 self.withdraw(self.local(), service, &id);
             }
             let name = listing.name.grouped();

@@ -144,7 +144,7 @@ fn oldest_message(reader: Reader<'_>) -> Result<Option<Position>, SegmentError> 
 }
 
 async fn add_storage(messages: &Messages, table: &mut Table) -> std::io::Result<()> {
-    let (free, total) = room(&messages.settings().disk.0).unwrap_or_default();
+    let (free, total) = room(&messages.settings().data).unwrap_or_default();
     let used = total.saturating_sub(free) as f64 / total.max(1) as f64;
     // The index and the messages are on the same disk.
     for key in ["commitLogDiskRatio", "consumeQueueDiskRatio"] {

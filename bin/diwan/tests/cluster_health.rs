@@ -1,0 +1,125 @@
+//! The cluster's status reports hung disks, different settings and incomplete members, and routes
+//! stay the same when the members change.
+
+use std::fs;
+use std::net::TcpStream;
+use std::path::Path;
+
+use diwan_rocketmq::Route;
+use diwan_rocketmq::codes::request::GET_ROUTEINFO_BY_TOPIC;
+use diwan_testkit::{Cluster, Node, NodeBuilder, free_host, wait_for_leader};
+
+use crate::support::remoting::Client;
+use crate::support::{compile_preload_library, node_builder};
+
+fn queue_node() -> NodeBuilder {
+    let other_roles = "registry tx saga config job quota observe metrics db".split(' ');
+    node_builder()
+        .stable_leader()
+        .args(other_roles.map(|role| format!("--no-{role}")))
+        .env("DIWAN__MQ__OPEN", true)
+}
+
+fn start(builder: NodeBuilder, root: &Path) -> Node {
+    let host = free_host();
+    let node = builder.start_on_host(&root.join(&host), &host);
+    node.wait_for_ok("GET /livez", "");
+    node
+}
+
+#[test]
+fn a_hung_disk_counts_as_a_failure_even_without_writes() {
+    let root = tempfile::tempdir().unwrap();
+    let library = compile_preload_library("hung_sync", root.path());
+    let hang_file = |index: usize| root.path().join(format!("hang{index}"));
+    let cluster = Cluster::start(root.path(), 3, |index| {
+        queue_node()
+            .env("LD_PRELOAD", library.display())
+            .env("HANG_FILE", hang_file(index).display())
+    });
+    cluster.iter().for_each(Node::wait_for_ready);
+    let leader = wait_for_leader(&cluster, "mq");
+    let hung = &cluster[leader];
+    let other = &cluster[(leader + 1) % 3];
+
+    fs::write(hang_file(leader), "").unwrap();
+    hung.wait_for_text("GET /readyz", "the disk does not finish its writes");
+    let status = other.wait_for_text("GET /cluster", &format!("{} has a disk that", hung.id));
+    assert!(
+        !status.contains("Healthy") && !status.contains("\"may_fail\":1"),
+        "{status}"
+    );
+    other.wait_for_json("/raft/mq", |group| {
+        group["leader"].is_string() && group["leader"] != hung.id
+    });
+
+    fs::remove_file(hang_file(leader)).unwrap();
+    other.wait_for_text("GET /cluster", "Healthy: tolerates 1 node failure");
+}
+
+#[test]
+fn a_different_setting_is_reported_until_it_is_gone() {
+    let root = tempfile::tempdir().unwrap();
+    let first = start(queue_node().env("DIWAN__MQ__KEEP_HOURS", 2160), root.path());
+    let second = start(queue_node().args(["--join"]), root.path());
+    first.wait_for_ready();
+
+    let output = first.cli_ok(&["cluster", "add", &second.id]);
+    let values = format!("2160 on {}, 72 on {}", first.id, second.id);
+    assert!(
+        output.contains("mq.keep_hours") && output.contains(&values),
+        "{output}"
+    );
+    for node in [&first, &second] {
+        let status = node.wait_for_text("GET /cluster", &values);
+        assert!(!status.contains("Healthy"), "{status}");
+        node.wait_for_text("GET /metrics", "diwan_cluster_settings_differences 1");
+    }
+
+    first.cli_ok(&["cluster", "remove", &second.id]);
+    first.wait_for_text("GET /cluster", "Healthy: single node");
+}
+
+#[test]
+fn a_node_that_is_missing_from_one_group_is_not_ready() {
+    let root = tempfile::tempdir().unwrap();
+    let first = start(queue_node(), root.path());
+    let second = start(queue_node().args(["--join"]), root.path());
+    first.wait_for_ready();
+
+    first.wait_for_ok(
+        &format!("POST /raft/system/add-peer?peer={}", second.id),
+        "",
+    );
+    second.wait_for_text("GET /readyz", "mq: this node is not a member yet");
+    second.wait_for_text("GET /cluster", "the groups have different members");
+
+    first.cli_ok(&["cluster", "add", &second.id]);
+    second.wait_for_ready();
+}
+
+#[test]
+fn a_topic_has_the_same_queues_on_any_number_of_nodes() {
+    for (retry_brokers, expected) in [(0, vec![4]), (2, vec![4, 4, 4])] {
+        let root = tempfile::tempdir().unwrap();
+        let builder = || queue_node().env("DIWAN__MQ__RETRY_BROKERS", retry_brokers);
+        let first = start(builder(), root.path());
+        first.wait_for_ok("PUT /mq/v1/topics/orders", r#"{"queues":4}"#);
+
+        let mut client = Client(TcpStream::connect((&*first.host, 9876)).unwrap());
+        let mut write_queues_with = |member: &Node| {
+            let route = diwan_testkit::eventually("a route with the member", || {
+                let (_, route) = client.ask(GET_ROUTEINFO_BY_TOPIC, &[("topic", "orders")], b"");
+                let address = format!("{}:", member.host);
+                let has_member = String::from_utf8_lossy(&route).contains(&address);
+                has_member.then(|| Route::read(&route).unwrap())
+            });
+            Vec::from_iter(route.queues.iter().map(|(_, _, write, _)| *write))
+        };
+        assert_eq!(write_queues_with(&first), expected);
+
+        let second = start(builder().args(["--join"]), root.path());
+        first.cli_ok(&["cluster", "add", &second.id]);
+        assert_eq!(write_queues_with(&second), expected);
+    }
+}

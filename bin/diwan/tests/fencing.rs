@@ -1,0 +1,209 @@
+//! Nodes that were removed, left out of a recovery or cut off must not serve outdated data.
+
+use std::fs;
+use std::net::TcpStream;
+use std::path::Path;
+
+use diwan_rocketmq::codes::request::GET_BROKER_CLUSTER_INFO;
+use diwan_testkit::{Cluster, Node, Signal, eventually, eventually_value, http, wait_timeout};
+use serde_json::{Value, json};
+
+use crate::cluster::ITEM;
+use crate::support::node_builder;
+use crate::support::remoting::Client;
+
+const READ: &str = "GET /nacos/v1/cs/configs?dataId=limit&group=DEFAULT_GROUP";
+const REGISTER: &str = "POST /nacos/v1/ns/instance?serviceName=orders&ip=127.0.0.9&port=9001";
+const LOOK_UP: &str = "GET /nacos/v1/ns/instance/list?serviceName=orders";
+const COORDINATORS: &str =
+    "GET /nacos/v1/ns/instance/list?serviceName=seata-server&groupName=SEATA_GROUP";
+const LOG_IN: &str = "POST /nacos/v1/auth/login?username=ann&password=a-long-password";
+
+/// Starts three nodes with a login and the value `first`. Returns them and the user's token.
+fn start_cluster(root: &Path) -> (Cluster, String) {
+    let cluster = Cluster::start(root, 3, |_| {
+        node_builder()
+            .stable_leader()
+            .args([
+                "--no-saga",
+                "--no-quota",
+                "--no-observe",
+                "--no-metrics",
+                "--no-db",
+            ])
+            .env("DIWAN__CONFIG__LOGIN", true)
+            .env("DIWAN__MQ__OPEN", true)
+    });
+    cluster.wait_for_roles();
+
+    let user = json!({ "password": "a-long-password", "role": "admin" });
+    cluster[0].wait_for_ok("PUT /config/v1/users/ann", &user.to_string());
+    publish(&cluster[0], "first");
+    let session: Value =
+        serde_json::from_str(&wait_for_status(&cluster[0], LOG_IN, "", 200)).unwrap();
+    let token = session["accessToken"].as_str().unwrap().to_owned();
+
+    for node in cluster.iter() {
+        assert_eq!(wait_for_status(node, READ, &token, 200), "first");
+    }
+    (cluster, token)
+}
+
+fn publish(node: &Node, content: &str) {
+    node.wait_for_ok(
+        &format!("PUT {ITEM}"),
+        &json!({ "content": content }).to_string(),
+    );
+}
+
+/// Sends a request to the Nacos port. The status is 0 if the port is closed.
+fn nacos(node: &Node, request: &str, token: &str) -> (u16, String) {
+    let request = format!("{request}&accessToken={token}");
+    http(&format!("{}:8848", node.host), &request, "", "").unwrap_or_default()
+}
+
+#[track_caller]
+fn wait_for_status(node: &Node, request: &str, token: &str, expected: u16) -> String {
+    eventually_value(
+        || nacos(node, request, token),
+        |(status, _)| *status == expected,
+    )
+    .1
+}
+
+#[track_caller]
+fn wait_for_coordinator(node: &Node, token: &str, coordinator: &Node, is_listed: bool) {
+    let address = format!("\"{}\"", coordinator.host);
+    eventually_value(
+        || nacos(node, COORDINATORS, token),
+        |(status, list)| *status == 200 && list.contains(&address) == is_listed,
+    );
+}
+
+#[track_caller]
+fn wait_for_discovery(node: &Node, token: &str) {
+    eventually("the instance to be listed", || {
+        nacos(node, REGISTER, token);
+        nacos(node, LOOK_UP, token).1.contains("127.0.0.9")
+    });
+}
+
+#[test]
+fn old_members_stop_serving_after_a_forced_recovery() {
+    let root = tempfile::tempdir().unwrap();
+    let (mut cluster, token) = start_cluster(root.path());
+    let (survivor, old_members) = cluster.split_first_mut().unwrap();
+
+    old_members.iter_mut().for_each(Node::kill);
+    let output = survivor.cli_ok(&["cluster", "recover", "--accept-loss"]);
+    assert!(
+        output.contains("epoch 1") && !output.contains("unchanged"),
+        "{output}"
+    );
+    publish(survivor, "recovered");
+
+    old_members.iter_mut().for_each(Node::restart);
+    for node in &*old_members {
+        node.wait_for_text("GET /readyz", "a forced recovery started epoch 1");
+        wait_for_status(node, READ, &token, 503);
+        node.wait_for_json("/raft/job", |group| group["leader"].is_null());
+        eventually("the fence to be stored", || {
+            let memory = fs::read_to_string(node.data.join("members"));
+            memory.is_ok_and(|memory| memory.contains("\"number\":1"))
+        });
+    }
+    assert_eq!(wait_for_status(survivor, READ, &token, 200), "recovered");
+    let (code, _, error) = old_members[0].cli(&["cluster", "recover", "--accept-loss"]);
+    assert!(
+        code == 1 && error.contains("already been recovered"),
+        "{error}"
+    );
+
+    // The fence does not depend on reaching the survivor.
+    survivor.kill();
+    old_members.iter_mut().for_each(Node::kill);
+    old_members.iter_mut().for_each(Node::restart);
+    old_members[0].wait_for_text("GET /cluster", "Stopped: this node is no longer a member");
+    let write = old_members[0].http(&format!("PUT {ITEM}"), r#"{"content":"lost"}"#);
+    assert_eq!(write.0, 503);
+}
+
+#[test]
+fn a_removed_node_serves_nothing_until_it_is_added_again() {
+    let root = tempfile::tempdir().unwrap();
+    let (mut cluster, token) = start_cluster(root.path());
+    let [member, _, removed] = &mut cluster[..] else {
+        unreachable!()
+    };
+
+    for is_down_meanwhile in [false, true] {
+        wait_for_coordinator(member, &token, removed, true);
+        if is_down_meanwhile {
+            removed.stop();
+        }
+        member.cli_ok(&["cluster", "remove", &removed.id]);
+        if is_down_meanwhile {
+            removed.restart();
+        }
+
+        removed.wait_for_text("GET /readyz", "has stopped serving clients");
+        for request in [READ, LOOK_UP, LOG_IN] {
+            wait_for_status(removed, request, &token, 503);
+        }
+        wait_for_coordinator(member, &token, removed, false);
+
+        member.cli_ok(&["cluster", "add", &removed.id]);
+        removed.wait_for_roles();
+        assert_eq!(wait_for_status(removed, READ, &token, 200), "first");
+    }
+}
+
+#[test]
+fn a_node_that_is_cut_off_sends_its_clients_away_but_keeps_discovery() {
+    let root = tempfile::tempdir().unwrap();
+    let (cluster, token) = start_cluster(root.path());
+    let (node, others) = cluster.split_first().unwrap();
+    let connect_to_name_server = || {
+        let mut client = Client(TcpStream::connect((&*node.host, 9876)).unwrap());
+        client.0.set_read_timeout(Some(wait_timeout())).unwrap();
+        assert_eq!(client.ask(GET_BROKER_CLUSTER_INFO, &[], b"").0.code, 0);
+        client.0
+    };
+    let connection = connect_to_name_server();
+    wait_for_coordinator(node, &token, node, true);
+
+    others.iter().for_each(|other| other.signal(Signal::STOP));
+    wait_for_status(node, READ, &token, 503);
+    assert_eq!(connection.peek(&mut [0]).unwrap(), 0);
+    wait_for_coordinator(node, &token, node, false);
+    wait_for_discovery(node, &token);
+
+    others.iter().for_each(|other| other.signal(Signal::CONT));
+    node.wait_for_roles();
+    assert_eq!(wait_for_status(node, READ, &token, 200), "first");
+    wait_for_coordinator(node, &token, node, true);
+    connect_to_name_server();
+}
+
+#[test]
+fn discovery_requires_a_login_after_a_restart_without_a_majority() {
+    let root = tempfile::tempdir().unwrap();
+    let (mut cluster, token) = start_cluster(root.path());
+    eventually("the users to be saved", || {
+        let users = fs::read_to_string(cluster[0].data.join("users"));
+        users.is_ok_and(|users| users.contains("\"ann\""))
+    });
+
+    cluster.iter_mut().for_each(Node::kill);
+    cluster[0].restart();
+    let node = &cluster[0];
+    wait_for_discovery(node, &token);
+
+    assert_eq!(nacos(node, LOG_IN, "").0, 200);
+    assert_eq!(nacos(node, REGISTER, "").0, 403);
+    assert_eq!(nacos(node, LOOK_UP, "invalid").0, 403);
+    assert_eq!(nacos(node, READ, &token).0, 503);
+
+    cluster[1].restart();
+    assert_eq!(wait_for_status(&cluster[0], READ, &token, 200), "first");
+}

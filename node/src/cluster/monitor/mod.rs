@@ -1,0 +1,348 @@
+//! Continuous monitoring of this node's place in the cluster.
+//!
+//! Nodes exchange a `report` every second (`exchange`). The `assessment` derives from these reports
+//! whether this node is fenced, cut off or stalled, and `enforcement` applies the result. The
+//! reports also carry the cluster-wide settings.
+
+mod assessment;
+mod disk_probe;
+mod enforcement;
+mod exchange;
+mod memory;
+mod report;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use diwan_metrics::Readings;
+use diwan_role::{Availability, state_file};
+use diwan_runtime::NodeHandle;
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep};
+
+use super::PROBE_TIMEOUT;
+use super::epoch::Epoch;
+use crate::settings::shared::{SharedSettings, describe_differences};
+pub(crate) use assessment::STALLED_AFTER;
+use assessment::{Assessment, Peers};
+use disk_probe::DiskProbe;
+pub(crate) use enforcement::Enforcement;
+pub(crate) use exchange::refuses_connections;
+use memory::Memory;
+pub(crate) use report::HealthReport;
+use report::LogHealth;
+
+const TICK: Duration = Duration::from_millis(250);
+const TICK_AT_START: Duration = Duration::from_millis(20);
+/// Maximum advance of the monitor's clock in one tick. A process that was paused must not take that
+/// time for a partition or a hung disk.
+const CLOCK_STEP_MAX: Duration = Duration::from_secs(1);
+/// Maximum time that a starting node waits for the other members' reports.
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which the report of a node that is not a contact is kept.
+const STRANGER_LIFETIME: Duration = Duration::from_secs(10);
+
+/// A handle to the monitor. It is cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Monitor {
+    node: NodeHandle,
+    state: Arc<Mutex<State>>,
+    memory: watch::Sender<Memory>,
+}
+
+struct State {
+    /// The monitor's clock, which starts at zero.
+    now: Duration,
+    ticked_at: Instant,
+    own: HealthReport,
+    peers: Peers,
+}
+
+/// The task that assesses this node periodically.
+struct Ticker {
+    monitor: Monitor,
+    settings: SharedSettings,
+    disk_probe: DiskProbe,
+    assessment: Assessment,
+    enforcement: Enforcement,
+    exchanges: BTreeMap<String, AbortHandle>,
+}
+
+impl Monitor {
+    /// Starts the monitor. It returns once the reachable members have reported, so that a node that
+    /// was fenced while it was down never serves a client.
+    pub(crate) async fn start(
+        node: NodeHandle,
+        data: &Path,
+        settings: SharedSettings,
+        enforcement: Enforcement,
+    ) -> io::Result<Self> {
+        let path = data.join("members");
+        let memory: Memory = state_file::load(&path).unwrap_or_default();
+        let assessment = Assessment::new(memory.fences.clone());
+        let monitor = Self {
+            node,
+            memory: watch::Sender::new(memory),
+            state: Arc::new(Mutex::new(State {
+                now: Duration::ZERO,
+                ticked_at: Instant::now(),
+                own: HealthReport::default(),
+                peers: Peers::new(),
+            })),
+        };
+        tokio::spawn(memory::keep_saved(path, monitor.memory.subscribe()));
+
+        let mut ticker = Ticker {
+            monitor: monitor.clone(),
+            settings,
+            disk_probe: DiskProbe::start(data)?,
+            assessment,
+            enforcement,
+            exchanges: BTreeMap::new(),
+        };
+        ticker.tick().await;
+        monitor.serve();
+
+        let started = Instant::now();
+        while monitor.awaits_first_reports() && started.elapsed() < FIRST_CONTACT_TIMEOUT {
+            sleep(TICK_AT_START).await;
+        }
+        ticker.tick().await;
+
+        tokio::spawn(async move {
+            while ticker.tick().await.is_some() {
+                sleep(TICK).await;
+            }
+        });
+        Ok(monitor)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn awaits_first_reports(&self) -> bool {
+        let state = self.state();
+        let is_pending = |member: &String| {
+            let peer = state.peers.get(member);
+            peer.is_none_or(|peer| peer.report.is_none() && !peer.is_down)
+        };
+
+        let has_data = state.own.logs.values().any(|log| log.last_index > 0);
+        has_data && state.own.other_members().iter().any(is_pending)
+    }
+
+    pub(crate) fn own_report(&self) -> HealthReport {
+        let state = self.state();
+        HealthReport {
+            age_ms: state.ticked_at.elapsed().as_millis() as u64,
+            ..state.own.clone()
+        }
+    }
+
+    /// Returns the last report of each node, including this one.
+    pub(crate) fn reports(&self) -> BTreeMap<String, HealthReport> {
+        let own = self.own_report();
+        let state = self.state();
+
+        let others = state.peers.values().filter_map(|peer| peer.report.clone());
+        let reports = others.chain([own]);
+        reports
+            .map(|report| (report.name.clone(), report))
+            .collect()
+    }
+
+    /// Returns the logs of this node's roles for which another member reports a leader.
+    pub(crate) fn logs_led_elsewhere(&self) -> BTreeSet<String> {
+        let state = self.state();
+        let members = state.own.other_members();
+        members
+            .iter()
+            .filter_map(|member| state.peers.get(member)?.report.as_ref())
+            .flat_map(|report| &report.logs)
+            .filter(|(name, log)| log.leader.is_some() && state.own.logs.contains_key(*name))
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    /// Requests new reports from the other members.
+    pub(crate) async fn refresh(&self) {
+        let members = self.state().own.other_members();
+        let mut exchanges = JoinSet::new();
+        for member in members.iter().filter_map(|member| member.parse().ok()) {
+            let monitor = self.clone();
+            exchanges.spawn(async move { monitor.exchange(&member, PROBE_TIMEOUT).await });
+        }
+        exchanges.join_all().await;
+    }
+
+    /// Describes the cluster-wide settings that differ between the members.
+    pub(crate) fn settings_differences(&self) -> Vec<String> {
+        let mut settings = self.memory.borrow().members.clone();
+        let own = self.own_report();
+
+        // A report can be newer than the last tick.
+        for (node, report) in self.reports() {
+            if settings.contains_key(&node) && !report.settings.0.is_empty() {
+                settings.insert(node, report.settings);
+            }
+        }
+        settings.insert(own.name, own.settings);
+        describe_differences(&settings)
+    }
+
+    /// Waits briefly for the settings of a new member. An earlier release never reports them.
+    pub(crate) async fn wait_for_settings_of(&self, member: &str) {
+        let started = Instant::now();
+        let is_known = || {
+            let memory = self.memory.borrow();
+            let settings = memory.members.get(member);
+            settings.is_some_and(|settings| !settings.0.is_empty())
+        };
+
+        while !is_known() && started.elapsed() < 2 * FIRST_CONTACT_TIMEOUT {
+            self.refresh().await;
+            sleep(super::PAUSE).await;
+        }
+        // The member may have restarted with other settings since its last report.
+        self.refresh().await;
+    }
+
+    pub(crate) fn read_metrics(&self, readings: &Readings) {
+        let own = self.own_report();
+        let worst = own.logs.values().map(|log| log.availability).max();
+        let is_cut_off = matches!(worst, Some(Availability::NoMajority | Availability::CutOff));
+
+        for (name, help, value) in [
+            (
+                "diwan_node_fenced",
+                "1 if the node was removed, or a forced recovery left it out",
+                f64::from(worst == Some(Availability::Fenced)),
+            ),
+            (
+                "diwan_node_cut_off",
+                "1 if the node makes no progress with a majority and sends its clients away",
+                f64::from(is_cut_off),
+            ),
+            (
+                "diwan_node_disk_hung",
+                "1 if a write to the data directory has not finished for 15 s",
+                f64::from(own.is_disk_hung),
+            ),
+            (
+                "diwan_cluster_epoch",
+                "Forced recoveries in the history of the node's data",
+                own.epoch.number as f64,
+            ),
+            (
+                "diwan_cluster_settings_differences",
+                "Cluster-wide settings that differ between the members",
+                self.settings_differences().len() as f64,
+            ),
+        ] {
+            readings.add(name, help, &[], value);
+        }
+
+        // A node with a hung disk cannot store its own samples, so the others report it.
+        let members = own.other_members();
+        let reports = self.reports();
+        let members = reports
+            .values()
+            .filter(|report| members.contains(&report.name));
+        let stalled = members
+            .filter(|report| report.is_disk_hung || report.logs.values().any(|log| log.is_stalled));
+        let help = "Other members whose last report shows a hung disk or a stalled log";
+        readings.add(
+            "diwan_cluster_stalled_members",
+            help,
+            &[],
+            stalled.count() as f64,
+        );
+    }
+}
+
+impl Ticker {
+    /// Assesses this node and applies the result. Returns `None` once the node has stopped.
+    async fn tick(&mut self) -> Option<()> {
+        let mut own = self.observe().await?;
+        let monitor = self.monitor.clone();
+        let mut state = monitor.state();
+        let now = state.now + state.ticked_at.elapsed().min(CLOCK_STEP_MAX);
+
+        own.is_disk_hung = self.disk_probe.is_hung(now);
+        self.assessment.step(now, &mut own, &state.peers);
+        self.enforcement
+            .restrict_elections(&monitor.node, &self.assessment, &own);
+        self.enforcement.restrict_clients(now, &own);
+
+        let contacts = self.remember(&own, &state.peers);
+        self.exchange_with(&contacts);
+        state.peers.retain(|node, peer| {
+            contacts.contains(node) || now < peer.reported_at + STRANGER_LIFETIME
+        });
+
+        state.now = now;
+        state.ticked_at = Instant::now();
+        state.own = own;
+        Some(())
+    }
+
+    async fn observe(&self) -> Option<HealthReport> {
+        let node = &self.monitor.node;
+        let metrics = node.metrics().await?;
+        // A new node adopts the epoch before its first entry, so this order never pairs entries
+        // with an older epoch.
+        let epoch = Epoch::from_suffix(&node.cluster_suffix().await?);
+
+        let groups = metrics.groups.iter();
+        let logs = groups.map(|group| (group.name.clone(), LogHealth::of(group)));
+        let mut disks = std::iter::once(&metrics.disk).chain(&metrics.entries_disk);
+        Some(HealthReport {
+            name: metrics.id.to_string(),
+            epoch,
+            logs: logs.collect(),
+            settings: self.settings.clone(),
+            is_disk_full: disks.any(|disk| disk.wal.full),
+            ..HealthReport::default()
+        })
+    }
+
+    /// Updates the memory and the roles' view of the settings. Returns the nodes to contact.
+    fn remember(&self, own: &HealthReport, peers: &Peers) -> BTreeSet<String> {
+        let mut memory = self.monitor.memory.borrow().clone();
+        memory.fences.clone_from(&self.assessment.fences);
+        memory.update_members(own, peers, diwan_clock::unix_ms());
+        let contacts = memory.contacts(&own.name, peers);
+
+        let members = memory.members.iter().chain([(&own.name, &own.settings)]);
+        let settings = members.map(|(node, settings)| (node.clone(), settings.0.clone()));
+        self.enforcement.view.set_settings(settings.collect());
+
+        if memory != *self.monitor.memory.borrow() {
+            self.monitor.memory.send_replace(memory);
+        }
+        contacts
+    }
+
+    fn exchange_with(&mut self, contacts: &BTreeSet<String>) {
+        self.exchanges.retain(|node, task| {
+            if !contacts.contains(node) {
+                task.abort();
+            }
+            contacts.contains(node)
+        });
+
+        for contact in contacts {
+            if !self.exchanges.contains_key(contact)
+                && let Ok(node) = contact.parse()
+            {
+                let task = tokio::spawn(self.monitor.clone().keep_exchanging(node));
+                self.exchanges.insert(contact.clone(), task.abort_handle());
+            }
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The report on itself that each node sends to the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use diwan_raft::PeerId;
+use diwan_role::Availability;
+use diwan_runtime::GroupMetrics;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::epoch::Epoch;
+use crate::settings::shared::SharedSettings;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct HealthReport {
+    pub(crate) name: String,
+    pub(crate) epoch: Epoch,
+    /// The epoch of a forced recovery that has left this node out.
+    pub(crate) superseded_by: Option<Epoch>,
+    pub(crate) logs: BTreeMap<String, LogHealth>,
+    pub(crate) settings: SharedSettings,
+    pub(crate) is_disk_full: bool,
+    pub(crate) is_disk_hung: bool,
+    /// The age of the report when it was sent. It grows while one of the node's threads hangs.
+    pub(crate) age_ms: u64,
+}
+
+/// The state of one Raft group on a node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct LogHealth {
+    pub(crate) cluster_id: Option<String>,
+    pub(crate) leader: Option<String>,
+    pub(crate) voters: BTreeSet<String>,
+    /// Voters and learners. On the leader, this includes the nodes that it is adding.
+    pub(crate) members: BTreeSet<String>,
+    pub(crate) is_membership_committed: bool,
+    pub(crate) last_index: u64,
+    pub(crate) durable_index: u64,
+    pub(crate) committed_index: u64,
+    pub(crate) applied_index: u64,
+    pub(crate) availability: Availability,
+    /// Whether the node has stopped storing the leader's entries.
+    pub(crate) is_stalled: bool,
+}
+
+impl LogHealth {
+    pub(super) fn of(group: &GroupMetrics) -> Self {
+        let status = &group.status;
+        let configured = status.configuration.members();
+        let followers = status.peers.iter().map(|follower| &follower.peer);
+        let members = configured.iter().chain(followers);
+        let voters = status.configuration.peers.iter();
+
+        Self {
+            cluster_id: status.cluster_id.map(|id| id.to_string()),
+            leader: status.leader.as_ref().map(PeerId::to_string),
+            voters: voters.map(PeerId::to_string).collect(),
+            members: members.map(PeerId::to_string).collect(),
+            is_membership_committed: status.is_configuration_committed,
+            last_index: status.last.index,
+            durable_index: status.stable,
+            committed_index: status.committed,
+            applied_index: status.applied,
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether both copies have entries, and belong to one cluster as far as their IDs show.
+    pub(super) fn shares_history_with(&self, other: &Self) -> bool {
+        let ids = self.cluster_id.as_ref().zip(other.cluster_id.as_ref());
+        self.last_index > 0 && other.last_index > 0 && ids.is_none_or(|(own, other)| own == other)
+    }
+}
+
+impl HealthReport {
+    /// Returns the members of all logs except the reporting node.
+    pub(crate) fn other_members(&self) -> BTreeSet<String> {
+        let members = self.logs.values().flat_map(|log| &log.members);
+        let others = members.filter(|member| **member != self.name);
+        others.cloned().collect()
+    }
+
+    pub(crate) fn shares_history_with(&self, other: &Self) -> bool {
+        self.logs.iter().any(|(name, log)| {
+            let other_log = other.logs.get(name);
+            other_log.is_some_and(|other_log| log.shares_history_with(other_log))
+        })
+    }
+
+    /// Returns the comma-separated names of the logs that match, if there are any.
+    pub(crate) fn log_names(&self, matches: impl Fn(&LogHealth) -> bool) -> Option<String> {
+        let logs = self.logs.iter().filter(|(_, log)| matches(log));
+        let names: Vec<&str> = logs.map(|(name, _)| name.as_str()).collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    /// Explains why the node is fenced, if it is.
+    pub(crate) fn describe_fence(&self) -> Option<String> {
+        let name = &self.name;
+        let cause = match &self.superseded_by {
+            Some(epoch) => format!(
+                "a forced recovery started epoch {} without it",
+                epoch.number
+            ),
+            None => {
+                let logs = self.log_names(|log| log.availability == Availability::Fenced)?;
+                format!("it is not a member of {logs} any more")
+            }
+        };
+        Some(format!(
+            "{name} has stopped serving clients, because {cause}; to use it again, stop it, move \
+             its data directory away, start it with --join, and run `diwan cluster add {name}` on a \
+             member"
+        ))
+    }
+}

@@ -1,0 +1,71 @@
+//! The node's current assessment of the cluster, which its roles follow.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+/// Whether this node may serve the clients of a log. The variants are ordered from best to worst.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Availability {
+    /// The node follows a leader, or lost it only a moment ago.
+    #[default]
+    Serving,
+    /// The log has no leader, and too many voters are known to be down for one to exist elsewhere.
+    NoMajority,
+    /// The node makes no progress, while the other members may continue without it.
+    CutOff,
+    /// The node was removed, or a forced recovery left it out.
+    Fenced,
+}
+
+/// The cluster-wide settings of each node, as TOML values by their dotted names.
+pub type SettingsByNode = BTreeMap<String, BTreeMap<String, String>>;
+
+/// The availability of each log on this node, and the settings of the members.
+#[derive(Debug, Default)]
+pub struct ClusterView {
+    availability: Mutex<BTreeMap<String, watch::Sender<Availability>>>,
+    settings: Mutex<SettingsByNode>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl ClusterView {
+    pub fn watch_availability(&self, log: &str) -> watch::Receiver<Availability> {
+        let mut channels = lock(&self.availability);
+        channels.entry(log.to_owned()).or_default().subscribe()
+    }
+
+    /// Returns the worst availability among `logs`.
+    pub fn availability(&self, logs: &[&str]) -> Availability {
+        let channels = lock(&self.availability);
+        let known = logs.iter().filter_map(|log| channels.get(*log));
+        let worst = known.map(|channel| *channel.borrow()).max();
+        worst.unwrap_or_default()
+    }
+
+    /// Publishes the availability of a log, and returns whether it has changed.
+    pub fn set_availability(&self, log: &str, availability: Availability) -> bool {
+        let mut channels = lock(&self.availability);
+        let channel = channels.entry(log.to_owned()).or_default();
+        channel.send_if_modified(|current| std::mem::replace(current, availability) != availability)
+    }
+
+    pub fn set_settings(&self, settings: SettingsByNode) {
+        *lock(&self.settings) = settings;
+    }
+
+    /// Returns the last known value of a numeric or boolean setting on each of `members`. Returns
+    /// `None` if one of them has not reported it.
+    pub fn setting_values<T: FromStr>(&self, members: &[String], key: &str) -> Option<Vec<T>> {
+        let settings = lock(&self.settings);
+        let value_on = |member| settings.get(member)?.get(key)?.parse().ok();
+        members.iter().map(value_on).collect()
+    }
+}

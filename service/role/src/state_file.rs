@@ -1,0 +1,68 @@
+//! Small files in the data directory whose content a node can learn again from the other members.
+//!
+//! A file has one line with the CRC-32C of the rest, followed by JSON. Only its owner can read it.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// Returns the content of a file, or `None` if it is missing or corrupt.
+pub fn load<T: DeserializeOwned>(path: &Path) -> Option<T> {
+    let content = decode(&fs::read(path).ok()?);
+    if content.is_none() {
+        tracing::warn!(path = %path.display(), "ignoring a corrupt file; the node will write it again");
+    }
+    content
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let (checksum, json) = std::str::from_utf8(bytes).ok()?.split_once('\n')?;
+    if checksum.parse() != Ok(crc32c::crc32c(json.as_bytes())) {
+        return None;
+    }
+    serde_json::from_str(json).ok()
+}
+
+/// Replaces a file atomically and durably, on a thread for blocking work.
+pub async fn save(path: &Path, content: &impl Serialize) -> io::Result<()> {
+    let json = serde_json::to_string(content)?;
+    let path = path.to_owned();
+    tokio::task::spawn_blocking(move || replace(&path, &json)).await?
+}
+
+fn replace(path: &Path, json: &str) -> io::Result<()> {
+    let temporary = path.with_extension("tmp");
+    let mut file = File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&temporary)?;
+    write!(file, "{}\n{json}", crc32c::crc32c(json.as_bytes()))?;
+    file.sync_all()?;
+
+    fs::rename(&temporary, path)?;
+    path.parent()
+        .map_or(Ok(()), |directory| File::open(directory)?.sync_all())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_flipped_bit_is_detected() {
+        let file = format!("{}\n[1,2]", crc32c::crc32c(b"[1,2]")).into_bytes();
+        assert_eq!(decode(&file), Some([1, 2]));
+
+        for bit in 0..file.len() * 8 {
+            let mut corrupt = file.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(decode::<[u8; 2]>(&corrupt), None, "bit {bit}");
+        }
+    }
+}

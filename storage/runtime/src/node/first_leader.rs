@@ -1,0 +1,93 @@
+//! Confirmation of the first leader that contacts an empty member.
+//!
+//! An empty member may have lost its disk after it voted in a later term than the sender's. If it
+//! followed that deposed leader, the two could commit entries next to the real leader, and the member
+//! could vote a second time in the later term. The leader must therefore first prove that a majority
+//! without this member still follows it.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use diwan_raft::{Body, ErrorCode, Identity, Role, Token};
+use diwan_replica::wire::Request;
+
+use super::{Node, without_cluster};
+use crate::peers::PeerError;
+use crate::service::ServiceReply;
+
+/// Class of the request. Its content is a group name. The response is the term that a majority has
+/// just confirmed as a `u64`, or empty.
+pub(crate) const CONFIRM_LEADER: &str = "diwan.ConfirmLeader";
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Node {
+    /// Returns the term of the request's sender if it must be confirmed.
+    pub(super) fn unconfirmed_term(&self, place: usize, request: &Request) -> Option<u64> {
+        let term = match &request.body {
+            Body::AppendRequest(append) => append.term,
+            Body::InstallRequest(install) => install.term,
+            _ => return None,
+        };
+
+        // A sender without a final ID is bootstrapping the group, or does not support the request.
+        let is_established = matches!(request.sender, Some(Identity::Final(_)));
+        let is_blank = self.hosted.borrow()[place].group.raft().is_blank();
+        (is_established && is_blank).then_some(term)
+    }
+
+    /// Processes a leader's request once its term is confirmed, and rejects it otherwise.
+    pub(super) fn step_if_confirmed(
+        &self,
+        place: usize,
+        token: Token,
+        request: Request,
+        term: u64,
+    ) {
+        let group = without_cluster(&request.group).as_bytes();
+        let response = self.call(&request.from, CONFIRM_LEADER, group, CONFIRM_TIMEOUT);
+        let tasks = self.tasks();
+
+        tokio::task::spawn_local(async move {
+            let may_follow = match response.await {
+                Ok(confirmed_term) => *confirmed_term == term.to_be_bytes(),
+                // Release 0.2 has no handler for the request.
+                Err(error) => error == PeerError::Status(diwan_bolt::Status::NoProcessor.code()),
+            };
+
+            // Sending fails only if the node has stopped.
+            let _ = tasks.send(Box::new(move |node| {
+                if may_follow {
+                    node.step(place, token, request);
+                } else {
+                    node.reject_unconfirmed(token);
+                }
+            }));
+        });
+    }
+
+    fn reject_unconfirmed(&self, token: Token) {
+        let Some(reply) = self.responders.borrow_mut().remove(&token) else {
+            return;
+        };
+        let rejection = Body::Error {
+            code: ErrorCode::Busy,
+            message: "this member is empty, and no majority has confirmed the leader".to_owned(),
+        };
+        self.reply(reply, rejection, None);
+    }
+
+    /// Handles [`CONFIRM_LEADER`].
+    pub(crate) fn confirm_leadership(self: &Rc<Self>, group: String, reply: ServiceReply) {
+        let node = Rc::downgrade(self);
+        self.read(&group.clone(), move |confirmation| {
+            let status = node.upgrade().and_then(|node| node.status(&group));
+            reply.send(match status {
+                Some(status) if confirmation.is_ok() && status.role == Role::Leader => {
+                    Bytes::copy_from_slice(&status.term.to_be_bytes())
+                }
+                _ => Bytes::new(),
+            });
+        });
+    }
+}

@@ -1,0 +1,37 @@
+//! A member that has lost its disk follows only a leader that a majority of the others confirms.
+
+use std::time::Duration;
+
+use crate::support::*;
+
+#[tokio::test]
+async fn an_empty_member_does_not_keep_a_leader_alive_that_may_be_deposed() {
+    let ids = names("127.0.0.1", 3);
+    let start = |id| {
+        let mut options = group("g", &ids);
+        // The leader must still be in office when the empty member starts.
+        options.election_timeout = Duration::from_secs(5);
+        Node::start(id, vec![options], |_| {})
+    };
+    let nodes: Vec<Node> = ids.iter().map(start).collect();
+    commit(&nodes, "g").await;
+    all_vote(&nodes).await;
+    let leader_id = nodes[0].metrics().await.groups[0].status.leader.clone();
+    let (leader, followers): (Vec<_>, Vec<_>) = nodes
+        .iter()
+        .partition(|node| Some(&node.id) == leader_id.as_ref());
+
+    // For all that the leader knows, one follower has elected the other and then lost its disk.
+    for follower in &followers {
+        follower.handle.stop().await;
+    }
+    let empty = start(&followers[0].id);
+
+    leader[0]
+        .wait_for_metrics("the leader to step down", |metrics| {
+            !metrics.groups[0].leading
+        })
+        .await;
+    let status = &empty.metrics().await.groups[0].status;
+    assert_eq!((status.term, status.last.index), (0, 0));
+}
