@@ -7,7 +7,7 @@ use std::path::Path;
 
 use diwan_rocketmq::Route;
 use diwan_rocketmq::codes::request::GET_ROUTEINFO_BY_TOPIC;
-use diwan_testkit::{Cluster, Node, NodeBuilder, free_host, wait_for_leader};
+use diwan_testkit::{Cluster, Node, NodeBuilder, eventually, free_host, wait_for_leader};
 
 use crate::support::remoting::Client;
 use crate::support::{compile_preload_library, node_builder};
@@ -108,7 +108,7 @@ fn a_topic_has_the_same_queues_on_any_number_of_nodes() {
 
         let mut client = Client(TcpStream::connect((&*first.host, 9876)).unwrap());
         let mut write_queues_with = |member: &Node| {
-            let route = diwan_testkit::eventually("a route with the member", || {
+            let route = eventually("a route with the member", || {
                 let (_, route) = client.ask(GET_ROUTEINFO_BY_TOPIC, &[("topic", "orders")], b"");
                 let address = format!("{}:", member.host);
                 let has_member = String::from_utf8_lossy(&route).contains(&address);

@@ -395,3 +395,21 @@ fn who_has_not_logged_in_reads_and_changes_nothing() {
     servers[0].done(&["access-key", "rm", "public"]);
     assert_eq!(ask(path, ""), 401);
 }
+
+#[test]
+fn the_permissions_of_a_queue_key_can_change_without_its_secret() {
+    let root = tempfile::tempdir().unwrap();
+    let node = crate::support::start_on_host(root.path(), &diwan_testkit::free_host(), &[]);
+    node.wait_for_roles();
+    let change = ["mq", "key", "put", "shop", "send:invoices", "--keep-secret"];
+    assert!(node.cli(&change).2.contains("shop does not exist"));
+
+    let secret = node.cli_ok(&["mq", "key", "put", "shop", "send:orders"]);
+    assert!(!node.cli_ok(&change).contains(secret.trim()));
+
+    let expected = format!("{} send:invoices", secret.trim());
+    diwan_testkit::eventually("the old secret with the new permission", || {
+        let users = std::fs::read_to_string(node.data.join("users"));
+        users.is_ok_and(|users| users.contains(&expected))
+    });
+}

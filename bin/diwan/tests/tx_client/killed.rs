@@ -164,13 +164,18 @@ async fn a_commit_without_a_majority_is_answered_when_it_is_decided() {
         other.kill();
     }
     let commit = Message::GlobalCommit(xid(&committed));
-    let mut ask = |id| client.send(Kind::Request, id, &commit);
-    ask(1);
-    // Wait longer than the leader detection and the retry period of other requests.
-    tokio::time::sleep(Duration::from_secs(12)).await;
+    client.send(Kind::Request, 1, &commit);
+
+    // The node sends its clients away only after the retry period of other requests has passed.
+    let response = client.receive();
+    assert!(response.is_none(), "{response:?}");
+
     for other in &mut world.others {
         other.restart();
     }
+    world.node.wait_for_ready();
+    let mut client = Client::connect(&world.listen[0]);
+    client.send(Kind::Request, 1, &commit);
     let answer = client.receive();
     let Some((Kind::Response, 1, Message::GlobalCommitResult(outcome, status))) = answer else {
         panic!("{answer:?}");

@@ -97,7 +97,9 @@ impl Messages {
                 // matches.
                 let _ = self.0.host.submit(Command::Room { node, is_short }).await;
             }
+            // The deletion applies to all nodes, so one full disk of three must not cause it.
             if is_short
+                && self.is_full()
                 && self.expires_early()
                 && expired.is_none_or(|at| at.elapsed() >= EXPIRE_EVERY)
                 && let Some(policy) = self.retention_policy()
