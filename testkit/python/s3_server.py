@@ -3,6 +3,7 @@ import contextlib
 import http.server
 import os
 import threading
+from typing import Self
 from urllib.parse import parse_qs, unquote, urlsplit
 
 # Without credentials in its environment, a node would request them from the host's metadata service.
@@ -15,35 +16,47 @@ ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.sta
 class S3Server(http.server.ThreadingHTTPServer):
     """Serves `objects`, which maps keys to bytes, inside a `with` block."""
 
-    def __init__(self, objects):
-        super().__init__(("127.0.0.1", 0), Handler)
+    def __init__(self, objects: dict[str, bytes], host: str = "127.0.0.1") -> None:
+        super().__init__((host, 0), Handler)
+        self.host = host
         self.objects = objects
-        self.parts = {}
+        self.parts: dict[str, dict[int, bytes]] = {}
         self.accepts_uploads = False
+        self.is_available = True
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.shutdown()
         self.server_close()
 
-    def url(self, key):
-        return f"s3://diwan/{key}?endpoint=http://127.0.0.1:{self.server_port}"
+    def url(self, key: str) -> str:
+        return f"s3://diwan/{key}?endpoint=http://{self.host}:{self.server_port}"
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
-    def dispatch(self):
+    server: S3Server
+
+    def dispatch(self) -> None:
         url = urlsplit(self.path)
         key = unquote(url.path).removeprefix("/diwan").lstrip("/")
         query = {name: values[0] for name, values in parse_qs(url.query, keep_blank_values=True).items()}
-        body = self.rfile.read(int(self.headers.get("content-length", 0)))
+        length = int(self.headers.get("content-length", 0))
+        body = self.rfile.read(length)
+        if len(body) < length:
+            raise ConnectionError("the request is incomplete")
 
-        if self.command in ("PUT", "POST"):
+        if not self.server.is_available:
+            self.respond(503)
+        elif self.command in ("PUT", "POST"):
             self.upload(key, query, body)
         elif self.command == "DELETE":
-            (self.server.parts if "uploadId" in query else self.server.objects).pop(key, None)
+            if "uploadId" in query:
+                self.server.parts.pop(query["uploadId"], None)
+            else:
+                self.server.objects.pop(key, None)
             self.respond(204)
         elif "list-type" in query:
             self.list_objects(query.get("prefix", ""))
@@ -52,23 +65,25 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
     do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = dispatch
 
-    def upload(self, key, query, body):
+    def upload(self, key: str, query: dict[str, str], body: bytes) -> None:
         if not self.server.accepts_uploads:
             self.respond(403)
         elif "uploads" in query:
-            self.server.parts[key] = {}
-            self.respond(200, b"<InitiateMultipartUploadResult><UploadId>1</UploadId></InitiateMultipartUploadResult>")
+            # A former leader and its successor may upload the same key concurrently.
+            upload_id = os.urandom(8).hex()
+            self.server.parts[upload_id] = {}
+            self.respond(200, f"<InitiateMultipartUploadResult><UploadId>{upload_id}</UploadId></InitiateMultipartUploadResult>".encode())
         elif "partNumber" in query:
-            self.server.parts[key][int(query["partNumber"])] = body
+            self.server.parts[query["uploadId"]][int(query["partNumber"])] = body
             self.respond(200)
         elif "uploadId" in query:
-            self.server.objects[key] = b"".join(part for _, part in sorted(self.server.parts.pop(key).items()))
+            self.server.objects[key] = b"".join(part for _, part in sorted(self.server.parts.pop(query["uploadId"]).items()))
             self.respond(200, b"<CompleteMultipartUploadResult><ETag>1</ETag></CompleteMultipartUploadResult>")
         else:
             self.server.objects[key] = body
             self.respond(200)
 
-    def list_objects(self, prefix):
+    def list_objects(self, prefix: str) -> None:
         entries = "".join(
             f"<Contents><Key>{key}</Key><Size>{len(content)}</Size><LastModified>2024-01-01T00:00:00Z</LastModified></Contents>"
             for key, content in sorted(self.server.objects.items())
@@ -76,7 +91,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         )
         self.respond(200, f"<ListBucketResult>{entries}</ListBucketResult>".encode())
 
-    def download(self, key):
+    def download(self, key: str) -> None:
         content = self.server.objects.get(key)
         if content is None:
             self.respond(404)
@@ -88,7 +103,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         else:
             self.respond(200, content)
 
-    def respond(self, status, body=b"", content_range=None):
+    def respond(self, status: int, body: bytes = b"", content_range: str | None = None) -> None:
         self.send_response(status)
         self.send_header("content-length", str(len(body)))
         self.send_header("etag", '"1"')
@@ -100,10 +115,10 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if self.command != "HEAD":
             self.wfile.write(body)
 
-    def handle(self):
+    def handle(self) -> None:
         # A node may be killed during a request.
         with contextlib.suppress(ConnectionError):
             super().handle()
 
-    def log_message(self, *_):
+    def log_message(self, format: str, *arguments: object) -> None:
         pass
