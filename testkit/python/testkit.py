@@ -29,7 +29,8 @@ from typing import Any, Self, TypeVar
 
 T = TypeVar("T")
 
-TIMEOUT_S = 60 * float(os.environ.get("TEST_TIMEOUT_SCALE") or 1)
+TIMEOUT_SCALE = float(os.environ.get("TEST_TIMEOUT_SCALE") or 1)
+TIMEOUT_S = 60 * TIMEOUT_SCALE
 POLL_INTERVAL_S = 0.05
 LOG_TAIL_LINES = 15
 LOOPBACK = "127.0.0.1"
@@ -145,9 +146,11 @@ def is_listening(port: int, host: str = LOOPBACK) -> bool:
         return probe.connect_ex((host, port)) == 0
 
 
-def http_request(address: str, method: str, path: str, body: str | None = None, headers: Mapping[str, str] | None = None) -> tuple[int, Any]:
+def http_request(
+    address: str, method: str, path: str, body: str | None = None, headers: Mapping[str, str] | None = None, timeout_s: float = TIMEOUT_S
+) -> tuple[int, Any]:
     """Sends a request to HOST:PORT. Returns the status and the body, which is decoded if it is JSON."""
-    with contextlib.closing(http.client.HTTPConnection(address, timeout=TIMEOUT_S)) as connection:
+    with contextlib.closing(http.client.HTTPConnection(address, timeout=timeout_s)) as connection:
         connection.request(method, path, None if body is None else body.encode(), headers or {})
         response = connection.getresponse()
         text = response.read().decode(errors="replace")
