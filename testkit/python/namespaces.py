@@ -1,7 +1,7 @@
 """Hosts in network namespaces, and silent partitions between them. It needs `ip` and `unshare`.
 
 A script that was started through `isolated` is the router between its hosts, and has the address ROUTER_IP. Neither
-the script nor its hosts can reach any other network.
+the script nor its hosts can reach any other network. Run this file to check that a system supports all this.
 """
 
 import contextlib
@@ -9,6 +9,7 @@ import ctypes
 import os
 import socket
 import subprocess
+import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -96,3 +97,12 @@ def _ip(*commands: str) -> None:
 def _check(result: int) -> None:
     if result != 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+
+
+if __name__ == "__main__":
+    if sys.argv[1:] != ["--isolated"]:
+        sys.exit(subprocess.call(isolated([sys.executable, __file__, "--isolated"])))
+
+    start_router()
+    with dropping_packets(Host(1).ip, HOSTS, port=1):
+        print("network namespaces and routing rules work")

@@ -1,0 +1,123 @@
+"""Runs seeds of the operations test, each in its own namespaces."""
+
+import argparse
+import concurrent.futures
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+from typing import NamedTuple
+
+from namespaces import isolated
+from testkit import TIMEOUT_S
+
+from .actions import ACTIONS
+from .failures import FAILURES
+from .known_faults import KNOWN_FAULTS
+from .plan import Plan
+from .runner import PASSED, RESULT_FILE
+
+# Every wait has its own deadline, so this one only ends a test that hangs.
+STEP_TIMEOUT_S = 10 * TIMEOUT_S
+LOG_TAIL_LINES = 12
+
+
+class Run(NamedTuple):
+    plan: Plan
+    expected_result: str = PASSED
+
+
+def create_parser() -> argparse.ArgumentParser:
+    epilog = f"Failures: {', '.join(FAILURES)}. Actions: {', '.join(ACTIONS)}."
+    parser = argparse.ArgumentParser(prog="check-operations", description=__doc__, epilog=epilog)
+    parser.add_argument("--diwan", required=True, type=os.path.abspath, help="the binary under test")
+    parser.add_argument("--released", type=os.path.abspath, help="the binary of the last release; without it, no seed draws an upgrade")
+    parser.add_argument("--seed", type=int, default=1, help="the first seed")
+    parser.add_argument("--count", type=int, default=1, help="the number of seeds")
+    parser.add_argument("--jobs", type=int, default=1, help="the number of seeds that run concurrently")
+    parser.add_argument("--steps", help="run these steps instead of drawing them, such as kill+replace,hung-disk,backup")
+    parser.add_argument("--store-faults", action="store_true", help="also draw the faults of the object store")
+    parser.add_argument("--known-faults", action="store_true", help="require the violations of known_faults.py; --diwan must be cb9f411f")
+    parser.add_argument("--keep", action="store_true", help="keep the logs of successful seeds too")
+    parser.add_argument("--plan", action="store_true", help="print the plans without running them")
+    return parser
+
+
+def select_runs(options: argparse.Namespace) -> list[Run]:
+    if options.known_faults:
+        return [Run(Plan.parse(fault.seed, fault.steps), f"BROKEN {fault.invariant.name} ") for fault in KNOWN_FAULTS]
+
+    seeds = range(options.seed, options.seed + options.count)
+    if options.steps:
+        plans = [Plan.parse(seed, options.steps) for seed in seeds]
+    else:
+        plans = [Plan.draw(seed, with_upgrade=bool(options.released), with_store_faults=options.store_faults) for seed in seeds]
+
+    if not options.released and any(plan.has_upgrade for plan in plans):
+        raise ValueError("an upgrade needs --released")
+    return [Run(plan) for plan in plans]
+
+
+def execute(plan: Plan, options: argparse.Namespace, directory: Path) -> str:
+    """Runs a plan and returns the line with its result."""
+    command = [sys.executable, "-B", "-m", "operations.runner", str(plan.seed), plan.steps_text, options.diwan, options.released or ""]
+    environment = os.environ | {"PYTHONPATH": str(Path(__file__).resolve().parents[1])}
+    timeout_s = STEP_TIMEOUT_S * (len(plan.steps) + 1)
+
+    with (directory / "steps.log").open("w") as log:
+        try:
+            subprocess.run(isolated(command), cwd=directory, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log, timeout=timeout_s)
+            return (directory / RESULT_FILE).read_text()
+        except (subprocess.TimeoutExpired, FileNotFoundError) as error:
+            return f"FAILED without a result: {error}"
+
+
+def execute_and_report(run: Run, options: argparse.Namespace) -> bool:
+    plan = run.plan
+    directory = Path(tempfile.mkdtemp(prefix=f"operations-{plan.seed}-", dir=os.environ.get("TEST_LOGS")))
+    print(f"{plan}\n", end="", flush=True)
+
+    started_s = time.monotonic()
+    result = execute(plan, options, directory)
+    lines = [f"seed {plan.seed} after {time.monotonic() - started_s:.0f} s: {result}"]
+
+    is_expected = result.startswith(run.expected_result)
+    if is_expected and not options.keep:
+        shutil.rmtree(directory)
+    else:
+        released = f" --released {options.released}" if plan.has_upgrade else ""
+        lines += [line[:200] for line in (directory / "steps.log").read_text().splitlines()[-LOG_TAIL_LINES:]]
+        lines += [
+            f"expected: {run.expected_result}",
+            f"history and logs: {directory}",
+            f"replay: interop/check-operations --seed {plan.seed} --steps {plan.steps_text}{released}",
+        ]
+
+    print("\n    ".join(lines) + "\n", end="", flush=True)
+    return is_expected
+
+
+def main() -> int:
+    parser = create_parser()
+    options = parser.parse_args()
+    try:
+        runs = select_runs(options)
+    except ValueError as error:
+        parser.error(str(error))
+
+    if options.plan:
+        print(*(run.plan for run in runs), sep="\n")
+        return 0
+
+    with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
+        outcomes = list(pool.map(lambda run: execute_and_report(run, options), runs))
+
+    print(f"{sum(outcomes)} of {len(runs)} seeds ended as expected")
+    return 0 if all(outcomes) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

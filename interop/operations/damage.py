@@ -1,0 +1,115 @@
+"""Failures that flip a bit in a file of the victim, or delete one."""
+
+import dataclasses
+import enum
+from collections.abc import Callable
+from pathlib import Path
+
+from . import membership
+from .history import log
+from .invariants import Invariant, expect
+from .scenario import Scenario
+
+# The exit codes of docs/server.md with which a node rejects its data directory.
+REJECTED_DIRECTORY_CODES = {4, 5, 6, 7}
+
+
+class Reaction(enum.Enum):
+    """The required reaction of a node to the damage."""
+
+    REPAIRS = enum.auto()
+    CONTINUES = enum.auto()
+    MAY_EXIT = enum.auto()
+
+
+@dataclasses.dataclass(frozen=True)
+class FileKind:
+    patterns: tuple[str, ...]
+    reaction: Reaction
+    weight: float = 0.4
+
+
+FILE_KINDS = {
+    "segment": FileKind(("groups/mq/attached/*.seg",), Reaction.REPAIRS, weight=1),
+    "snapshot": FileKind(("groups/*/snapshot-*[0-9]/*",), Reaction.REPAIRS, weight=1),
+    "log": FileKind(("wal/*.segment", "entries/*.segment"), Reaction.MAY_EXIT),
+    "identity": FileKind(("node", "created-by"), Reaction.MAY_EXIT),
+    "archive": FileKind(("archive/*.redb",), Reaction.CONTINUES),
+    "telemetry": FileKind(("metrics/**/*", "observe/**/*"), Reaction.CONTINUES),
+    "journal": FileKind(("registry/*", "audit/*"), Reaction.CONTINUES),
+}
+
+
+def flip_bit(path: Path, position: float) -> None:
+    """Flips a bit at a relative position among the blocks that hold data, because many files are preallocated."""
+    content = path.read_bytes()
+    block_bytes = 64
+    blocks = [start for start in range(0, len(content), block_bytes) if any(content[start : start + block_bytes])]
+    block, fraction = divmod(position * len(blocks), 1)
+    start = blocks[int(block)]
+    offset = start + int(fraction * min(block_bytes, len(content) - start))
+
+    log(f"flipping a bit at offset {offset} of {path.relative_to(Path.cwd())}")
+    with path.open("r+b") as file:
+        file.seek(offset)
+        file.write(bytes([content[offset] ^ 1]))
+
+
+def delete(path: Path, _position: float) -> None:
+    log(f"deleting {path.relative_to(Path.cwd())}")
+    path.unlink()
+
+
+def damage_file(kind: FileKind, damage: Callable[[Path, float], None], scenario: Scenario) -> None:
+    victim = scenario.victim
+
+    def list_files() -> list[Path]:
+        return [path for path in victim.files(*kind.patterns) if path.read_bytes().strip(b"\0")]
+
+    expect(Invariant.AVAILABILITY, f"{victim} has written {kind.patterns}", list_files)
+
+    # The scrub finds damage in a running node. The other files are mainly read at the start.
+    is_restarted = kind.reaction is not Reaction.REPAIRS or scenario.flip_coin()
+    if is_restarted:
+        victim.shut_down()
+
+    with victim.paused():
+        files = list_files()
+        path = files[int(scenario.random.random() * len(files))]
+        damage(path, scenario.random.random())
+        damaged_content = _read(path)
+
+    if is_restarted:
+        _restart(scenario, kind)
+    if kind.reaction is Reaction.REPAIRS:
+        scenario.undo.callback(_expect_repair, scenario, path, damaged_content)
+
+
+def _restart(scenario: Scenario, kind: FileKind) -> None:
+    victim = scenario.victim.spawn()
+    expect(Invariant.AVAILABILITY, f"{victim} becomes ready or exits", lambda: not victim.is_running() or victim.is_ready())
+
+    if kind.reaction is Reaction.MAY_EXIT and victim.process.poll() in REJECTED_DIRECTORY_CODES:
+        log(f"{victim} exited with {victim.process.returncode}")
+        membership.replace_disk(scenario, victim)
+    victim.require_running()
+
+
+def _expect_repair(scenario: Scenario, path: Path, damaged_content: bytes | None) -> None:
+    def is_repaired() -> bool:
+        content = _read(path)
+        if content is not None:
+            return content != damaged_content
+
+        # A node need not keep a segment that is in the object store, or a snapshot that it has replaced.
+        return "mq.tier" in scenario.cluster.settings if path.suffix == ".seg" else not path.parent.exists()
+
+    if scenario.victim in scenario.cluster.members:
+        expect(Invariant.REPAIR, f"{path.relative_to(Path.cwd())} is repaired", is_repaired)
+
+
+def _read(path: Path) -> bytes | None:
+    try:
+        return path.read_bytes()
+    except FileNotFoundError:
+        return None
