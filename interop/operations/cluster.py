@@ -18,7 +18,7 @@ JOB_TOKEN = "the-token-of-the-executors"
 SETTINGS: dict[str, object] = {
     "security.strict": True,
     "security.allow": [SUBNET],
-    "raft.election_timeout_ms": int(1000 * TIMEOUT_SCALE),
+    "raft.election_timeout_ms": int(1500 * TIMEOUT_SCALE),
     # With these values, segments are sealed and new members need snapshots even in a short run.
     "wal.segment_bytes": 16 << 20,
     "raft.snapshot_keep_entries": 10,
@@ -50,7 +50,6 @@ class Cluster:
         self.clock_jumps_s: dict[float, int] = {}
 
         self.nacos = NacosClient()
-        self.rocketmq = RocketMqClient()
 
     def bootstrap(self) -> None:
         self.members = [self.create_node({"raft.begin_with_all": True}) for _ in range(MEMBERS_MIN)]
@@ -64,7 +63,7 @@ class Cluster:
 
         self.create(f"/config/v1/users/{USER}", {"password": PASSWORD, "role": "operator"})
         key = self.create(f"/config/v1/message-keys/{ACCESS_KEY}", {"may": ["send:*", "consume:*", "group:*"]})
-        self.rocketmq.secret = key["secret"]
+        self.rocketmq = RocketMqClient(key["secret"])
         expect_success(Invariant.AVAILABILITY, "the login succeeds", lambda: self.nacos.log_in(self.members[0].ip))
 
     def create(self, path: str, definition: object) -> dict[str, str]:

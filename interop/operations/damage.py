@@ -2,16 +2,23 @@
 
 import dataclasses
 import enum
+import json
+import time
 from collections.abc import Callable
 from pathlib import Path
+
+from testkit import http_request
 
 from . import membership
 from .history import log
 from .invariants import Invariant, expect
+from .node import Node
 from .scenario import Scenario
 
 # The exit codes of docs/server.md with which a node rejects its data directory.
 REJECTED_DIRECTORY_CODES = {4, 5, 6, 7}
+TELEMETRY_DIRECTORIES = ("metrics", "observe")
+ZIPKIN_PORT = 9411
 
 
 class Reaction(enum.Enum):
@@ -35,8 +42,8 @@ FILE_KINDS = {
     "log": FileKind(("wal/*.segment", "entries/*.segment"), Reaction.MAY_EXIT),
     "identity": FileKind(("node", "created-by"), Reaction.MAY_EXIT),
     "archive": FileKind(("archive/*.redb",), Reaction.CONTINUES),
-    "telemetry": FileKind(("metrics/**/*", "observe/**/*"), Reaction.CONTINUES),
-    "journal": FileKind(("registry/*", "audit/*"), Reaction.CONTINUES),
+    "telemetry": FileKind(tuple(f"{store}/**/*" for store in TELEMETRY_DIRECTORIES), Reaction.CONTINUES),
+    "local-state": FileKind(("registry/*", "audit/*", "users", "members", "last-backup"), Reaction.CONTINUES),
 }
 
 
@@ -66,6 +73,7 @@ def damage_file(kind: FileKind, damage: Callable[[Path, float], None], scenario:
     def list_files() -> list[Path]:
         return [path for path in victim.files(*kind.patterns) if path.read_bytes().strip(b"\0")]
 
+    expect(Invariant.AVAILABILITY, f"{victim} accepts a span", lambda: _send_span(victim))
     expect(Invariant.AVAILABILITY, f"{victim} has written {kind.patterns}", list_files)
 
     # The scrub finds damage in a running node. The other files are mainly read at the start.
@@ -81,8 +89,25 @@ def damage_file(kind: FileKind, damage: Callable[[Path, float], None], scenario:
 
     if is_restarted:
         _restart(scenario, kind)
+        scenario.cluster.transfer_leadership(scenario.leader)
     if kind.reaction is Reaction.REPAIRS:
         scenario.undo.callback(_expect_repair, scenario, path, damaged_content)
+    scenario.undo.callback(_acknowledge_lost_telemetry, victim)
+
+
+def _send_span(node: Node) -> bool:
+    """Gives the trace store a file to damage, because no workload writes to it."""
+    span = {"traceId": "1" * 32, "id": "1" * 16, "name": "pay", "timestamp": time.time_ns() // 1000, "localEndpoint": {"serviceName": "shop"}}
+    status, _ = http_request(f"{node.ip}:{ZIPKIN_PORT}", "POST", "/api/v2/spans", json.dumps([span]), {"content-type": "application/json"})
+    return status < 300
+
+
+def _acknowledge_lost_telemetry(node: Node) -> None:
+    """Samples and spans have no other copy, so the status reports their loss until the operator deletes these files."""
+    for store in TELEMETRY_DIRECTORIES:
+        for path in node.files(f"{store}/**/*.missing", f"{store}/**/*.corrupt"):
+            log(f"the operator deletes {path.name}")
+            path.unlink()
 
 
 def _restart(scenario: Scenario, kind: FileKind) -> None:

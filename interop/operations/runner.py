@@ -41,7 +41,7 @@ def start(plan: Plan, cluster: Cluster, store: S3Server, binary: str) -> Scenari
     for workload in [*workloads, large_messages]:
         workload.start()
 
-    scenario = Scenario(cluster, store, workloads, large_messages, binary, Random(plan.seed), first)
+    scenario = Scenario(cluster, store, workloads, large_messages, binary, Random(plan.seed), victim=first, leader=first)
     checks.expect_progress(scenario)
 
     log("filling the first segments")
@@ -60,15 +60,15 @@ def start(plan: Plan, cluster: Cluster, store: S3Server, binary: str) -> Scenari
 def run_step(scenario: Scenario, step: Step) -> None:
     cluster = scenario.cluster
     is_victim_leader = scenario.random.random() < LEADING_VICTIM_PROBABILITY
-    leader = scenario.victim if is_victim_leader else scenario.random.choice(scenario.others)
+    scenario.leader = scenario.victim if is_victim_leader else scenario.random.choice(scenario.others)
     # The operator acts either immediately, or after the cluster has reacted to the failure.
     waits_for_reaction = scenario.flip_coin() or step.action is None
 
-    cluster.transfer_leadership(leader)
+    cluster.transfer_leadership(scenario.leader)
     for node in cluster.members:
         cluster.take_snapshots(node)
     checks.expect_progress(scenario)
-    log(f"== {step}: the victim is {scenario.victim}, and the leader of {cluster.members} is {leader}")
+    log(f"== {step}: the victim is {scenario.victim}, and the leader of {cluster.members} is {scenario.leader}")
 
     if step.failure:
         failure = FAILURES[step.failure]

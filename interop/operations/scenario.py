@@ -24,6 +24,8 @@ class Scenario:
     random: Random
     # The node that the step's failure affects.
     victim: Node
+    # The leader of all groups when the failure starts.
+    leader: Node
     # Whether the failure currently may keep the victim from serving.
     is_victim_impaired: bool = False
     # The callbacks that end the failure.

@@ -4,7 +4,7 @@ from io import BufferedIOBase
 
 from testkit import TIMEOUT_SCALE
 
-REQUEST_TIMEOUT_S = 3 * TIMEOUT_SCALE
+REQUEST_TIMEOUT_S = 4 * TIMEOUT_SCALE
 
 
 def read_exactly(stream: BufferedIOBase, length: int) -> bytes:

@@ -55,8 +55,9 @@ class Response(NamedTuple):
 
 
 class RocketMqClient:
-    def __init__(self) -> None:
-        self.secret = ""
+    def __init__(self, secret: str, timeout_s: float = REQUEST_TIMEOUT_S) -> None:
+        self.secret = secret
+        self._timeout_s = timeout_s
 
     def write_queues(self, ip: str, topic: str) -> list[Queue]:
         """Returns the queues in the order in which a producer's queue selector gets them."""
@@ -117,7 +118,7 @@ class RocketMqClient:
         signed["Signature"] = base64.b64encode(hmac.digest(self.secret.encode(), content, "sha1")).decode()
         header = json.dumps({"code": code, "language": "JAVA", "version": 475, "opaque": 1, "flag": 0, "extFields": signed}).encode()
 
-        with socket.create_connection(address, REQUEST_TIMEOUT_S) as connection, connection.makefile("rb") as stream:
+        with socket.create_connection(address, self._timeout_s) as connection, connection.makefile("rb") as stream:
             connection.sendall(struct.pack(">II", 4 + len(header) + len(body), len(header)) + header + body)
             while True:
                 frame_length, header_length = struct.unpack(">II", read_exactly(stream, 8))

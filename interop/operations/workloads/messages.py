@@ -5,7 +5,8 @@ import itertools
 
 from testkit import TIMEOUT_SCALE
 
-from ..clients.rocketmq import PRODUCER_GROUP, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK, Message, Queue
+from ..clients import REQUEST_TIMEOUT_S
+from ..clients.rocketmq import PRODUCER_GROUP, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK, Message, Queue, RocketMqClient
 from ..history import now_s
 from ..invariants import Invariant, expect_empty, expect_success, require
 from ..node import Node
@@ -27,21 +28,23 @@ class Messages(Workload):
 
     queue_count = 1
     padding = ""
+    timeout_s = REQUEST_TIMEOUT_S
 
     def start(self) -> None:
-        self.create_topic()
+        self.prepare()
         super().start()
         self.repeat(self._consume)
 
-    def create_topic(self) -> None:
+    def prepare(self) -> None:
         self.cluster.create(f"/mq/v1/topics/{self.name}", {"queues": self.queue_count})
+        self.client = RocketMqClient(self.cluster.rocketmq.secret, self.timeout_s)
         self.offsets = [0] * self.queue_count
         # The start and the end of the pull that first returned each message.
         self.received: dict[Message, tuple[float, float]] = {}
 
     def send(self, queue: Queue, key: str, **properties: str) -> None:
         with self.history.record(self.name, key, queue.broker_ip):
-            self.cluster.rocketmq.send(queue, self.name, key + self.padding, **properties)
+            self.client.send(queue, self.name, key + self.padding, **properties)
 
     def verify_stored(self, node: Node, until_s: float) -> None:
         durable = self.history.durable(self.name, until_s)
@@ -83,7 +86,7 @@ class Messages(Workload):
 
     def _pull(self, ip: str, group: str, queue: int, offset: int, *, commit: bool = False) -> tuple[list[Message], int]:
         """Pulls messages, verifies their bodies and removes their padding."""
-        padded, next_offset = self.cluster.rocketmq.pull(ip, group, self.name, queue, offset, commit=commit)
+        padded, next_offset = self.client.pull(ip, group, self.name, queue, offset, commit=commit)
         messages = [message._replace(body=message.body.removesuffix(self.padding)) for message in padded]
 
         attempted = self.history.attempted(self.name)
@@ -126,15 +129,14 @@ class TransactionalMessages(Messages):
     name = "transactional"
 
     def write(self, ip: str, number: int) -> None:
-        rocketmq = self.cluster.rocketmq
         key = str(number)
         with self.history.record("half messages", key, ip):
-            position = rocketmq.send(Queue(BROKER_NAME, 0, ip), self.name, key, TRAN_MSG="true", PGROUP=PRODUCER_GROUP)
+            position = self.client.send(Queue(BROKER_NAME, 0, ip), self.name, key, TRAN_MSG="true", PGROUP=PRODUCER_GROUP)
 
         decision = self.random.choices([TRANSACTION_COMMIT, TRANSACTION_ROLLBACK, None], weights=[6, 2, 1])[0]
         if decision is not None:
             with self.history.record(self.name if decision == TRANSACTION_COMMIT else "rollbacks", key, ip):
-                rocketmq.end_transaction(ip, position, decision)
+                self.client.end_transaction(ip, position, decision)
 
 
 class OrderedMessages(Messages):
@@ -146,7 +148,7 @@ class OrderedMessages(Messages):
     def write(self, ip: str, number: int) -> None:
         # While an upgrade changes the routes, each message is a sequence of its own.
         was_upgrading = self.cluster.is_upgrading
-        queues = self.cluster.rocketmq.write_queues(ip, self.name)
+        queues = self.client.write_queues(ip, self.name)
         ordering_key = number % ORDERING_KEYS
         sequence = f"upgrade-{number}" if was_upgrading else f"key-{ordering_key}"
 
@@ -172,9 +174,10 @@ class LargeMessages(Messages):
 
     name = "large"
     padding = "." * (1 << 20)
+    timeout_s = 5 * REQUEST_TIMEOUT_S
 
     def start(self) -> None:
-        self.create_topic()
+        self.prepare()
         self.numbers = itertools.count()
 
     def write(self, ip: str, number: int) -> None:

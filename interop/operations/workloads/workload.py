@@ -7,14 +7,16 @@ import threading
 import time
 from collections.abc import Callable
 
+from testkit import TIMEOUT_SCALE
+
 from ..cluster import Cluster
 from ..history import now_s
 from ..invariants import REQUEST_ERRORS
 from ..node import Node
 
-WRITE_INTERVAL_S = 0.5
+WRITE_INTERVAL_S = 0.6 * TIMEOUT_SCALE
 # A client prefers other nodes for this long after a request has failed.
-BACKOFF_S = 4
+BACKOFF_S = 4 * TIMEOUT_SCALE
 
 
 class Workload(abc.ABC):
