@@ -73,6 +73,9 @@ def expect_healthy(scenario: Scenario) -> None:
 
 def verify_tolerance(scenario: Scenario) -> None:
     """Kills as many nodes as the status tolerates, and requires that the clients continue."""
+    # During an election, the status tolerates no failure.
+    expect_progress(scenario)
+
     candidates = scenario.random.sample(scenario.others, len(scenario.others))
     status = expect_success(Invariant.STATUS, "the status is available", lambda: candidates[-1].get("/cluster"))
     log(f"the status is {status['verdict']!r}")

@@ -2,6 +2,7 @@
 
 import collections
 import itertools
+import zlib
 
 from testkit import TIMEOUT_SCALE
 
@@ -32,6 +33,8 @@ class Messages(Workload):
 
     def start(self) -> None:
         self.prepare()
+        expect_success(Invariant.AVAILABILITY, "a group commits its offsets", self._create_lagging_group)
+
         super().start()
         self.repeat(self._consume)
 
@@ -75,6 +78,11 @@ class Messages(Workload):
         durable = set(self.history.durable(self.name, until_s))
         what = f"the consumer receives all {self.name} messages"
         expect_empty(Invariant.DURABILITY, what, lambda: durable - {message.body for message in self.received.copy()})
+
+    def _create_lagging_group(self) -> None:
+        """Keeps all messages unconsumed, because a node with a full disk may delete the consumed ones."""
+        for queue in range(self.queue_count):
+            self._pull(self.cluster.members[0].ip, "lagging", queue, 0, commit=True)
 
     def _consume(self, ip: str, number: int) -> None:
         queue = number % self.queue_count
@@ -149,10 +157,10 @@ class OrderedMessages(Messages):
         # While an upgrade changes the routes, each message is a sequence of its own.
         was_upgrading = self.cluster.is_upgrading
         queues = self.client.write_queues(ip, self.name)
-        ordering_key = number % ORDERING_KEYS
-        sequence = f"upgrade-{number}" if was_upgrading else f"key-{ordering_key}"
+        ordering_key = f"key-{number % ORDERING_KEYS}"
+        sequence = f"upgrade-{number}" if was_upgrading else ordering_key
 
-        self.send(queues[ordering_key % len(queues)], f"{sequence}/{number}")
+        self.send(queues[zlib.crc32(ordering_key.encode()) % len(queues)], f"{sequence}/{number}")
 
     def verify_delivered(self, node: Node, until_s: float) -> None:
         super().verify_delivered(node, until_s)
