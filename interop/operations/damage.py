@@ -19,6 +19,7 @@ from .scenario import Scenario
 REJECTED_DIRECTORY_CODES = {4, 5, 6, 7}
 TELEMETRY_DIRECTORIES = ("metrics", "observe")
 ZIPKIN_PORT = 9411
+BLOCK_BYTES = 4096
 
 
 class Reaction(enum.Enum):
@@ -50,11 +51,12 @@ FILE_KINDS = {
 def flip_bit(path: Path, position: float) -> None:
     """Flips a bit at a relative position among the blocks that hold data, because many files are preallocated."""
     content = path.read_bytes()
-    block_bytes = 64
-    blocks = [start for start in range(0, len(content), block_bytes) if any(content[start : start + block_bytes])]
+    empty_block = bytes(BLOCK_BYTES)
+    blocks = [start for start in range(0, len(content), BLOCK_BYTES) if not content.startswith(empty_block, start)]
+
     block, fraction = divmod(position * len(blocks), 1)
     start = blocks[int(block)]
-    offset = start + int(fraction * min(block_bytes, len(content) - start))
+    offset = start + int(fraction * len(content[start : start + BLOCK_BYTES].rstrip(b"\0")))
 
     log(f"flipping a bit at offset {offset} of {path.relative_to(Path.cwd())}")
     with path.open("r+b") as file:
@@ -71,7 +73,7 @@ def damage_file(kind: FileKind, damage: Callable[[Path, float], None], scenario:
     victim = scenario.victim
 
     def list_files() -> list[Path]:
-        return [path for path in victim.files(*kind.patterns) if path.read_bytes().strip(b"\0")]
+        return [path for path in victim.files(*kind.patterns) if _has_data(path)]
 
     expect(Invariant.AVAILABILITY, f"{victim} accepts a span", lambda: _send_span(victim))
     expect(Invariant.AVAILABILITY, f"{victim} has written {kind.patterns}", list_files)
@@ -131,6 +133,11 @@ def _expect_repair(scenario: Scenario, path: Path, damaged_content: bytes | None
 
     if scenario.victim in scenario.cluster.members:
         expect(Invariant.REPAIR, f"{path.relative_to(Path.cwd())} is repaired", is_repaired)
+
+
+def _has_data(path: Path) -> bool:
+    with path.open("rb") as file:
+        return any(file.read(BLOCK_BYTES))
 
 
 def _read(path: Path) -> bytes | None:

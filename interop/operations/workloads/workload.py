@@ -57,8 +57,11 @@ class Workload(abc.ABC):
 
             preferred = [ip for ip in addresses if backoff_ends_s.get(ip, 0) < now_s()]
             ip = self.random.choice(preferred or addresses)
+            started_s = now_s()
             try:
                 request(ip, number)
+                # Slow responses lower the rate, so that the clients do not saturate a slow host.
+                time.sleep(min(3 * (now_s() - started_s), BACKOFF_S))
             except REQUEST_ERRORS:
                 backoff_ends_s[ip] = now_s() + BACKOFF_S
             except Exception as error:
