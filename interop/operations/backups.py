@@ -1,6 +1,7 @@
 """The actions that take a backup and restore it."""
 
 from pathlib import Path
+from urllib.parse import quote
 
 from testkit import TIMEOUT_SCALE, poll
 
@@ -95,7 +96,7 @@ def _delete_all_messages(scenario: Scenario, copy: Node) -> None:
     """Gives the copy a reason and the time to delete objects that the running cluster needs."""
     keys = set(scenario.store.objects)
     for topic in copy.get("/mq/v1/topics")["topics"]:
-        copy.call("DELETE", f"/mq/v1/topics/{topic['name']}")
+        copy.call("DELETE", f"/mq/v1/topics/{quote(topic['name'])}")
 
     deleted = poll(lambda: keys - set(scenario.store.objects), timeout_s=COLLECTION_TIME_S)
     require(Invariant.DURABILITY, not deleted, f"the restored copy deleted objects of the running cluster: {deleted}")
