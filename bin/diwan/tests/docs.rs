@@ -108,17 +108,3 @@ fn the_chinese_tutorial_has_the_same_commands() {
     let blocks = |name| parts(&root().join("docs").join(name), true);
     assert_eq!(blocks("tutorial.zh-CN.md"), blocks("tutorial.md"));
 }
-
-#[test]
-fn troubleshooting_covers_every_alert_and_exit_code() {
-    let page = fs::read_to_string(root().join("docs/troubleshooting.md")).unwrap();
-    let rules = fs::read_to_string(root().join("deploy/alerts.yml")).unwrap();
-
-    let alerts = rules
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("- alert: "));
-    let exit_codes = (0..=9).map(|code| code.to_string());
-    for name in alerts.map(str::to_owned).chain(exit_codes) {
-        assert!(page.contains(&format!("\n| {name} | ")), "{name}");
-    }
-}

@@ -106,6 +106,7 @@ fn old_members_stop_serving_after_a_forced_recovery() {
     for node in &*old_members {
         node.wait_for_text("GET /readyz", "a forced recovery started epoch 1");
         wait_for_status(node, READ, &token, 503);
+        wait_for_coordinator(survivor, &token, node, false);
         node.wait_for_json("/raft/job", |group| group["leader"].is_null());
         eventually("the fence to be stored", || {
             let memory = fs::read_to_string(node.data.join("members"));

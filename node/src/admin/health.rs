@@ -55,8 +55,9 @@ pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, Ap
     let is_used = |group: &&GroupMetrics| {
         let is_member = group.status.configuration.contains(&metrics.id);
         let has_begun = group.status.last.index > 0 || group.status.leader.is_some();
-        let is_left_out = !is_member && led_elsewhere.contains(&group.name);
-        is_member && has_begun || is_left_out || !later.contains(&&*group.name)
+        is_member && has_begun
+            || led_elsewhere.contains(&group.name)
+            || !later.contains(&&*group.name)
     };
     let mut waiting: Vec<String> = metrics
         .groups

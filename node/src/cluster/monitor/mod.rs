@@ -156,7 +156,8 @@ impl Monitor {
             .collect()
     }
 
-    /// Returns the logs of this node's roles for which another member reports a leader.
+    /// Returns the logs of this node's roles that this node must take part in, because another member
+    /// reports a leader. That excludes a separate group of the same name.
     pub(crate) fn logs_led_elsewhere(&self) -> BTreeSet<String> {
         let state = self.state();
         let members = state.own.other_members();
@@ -164,7 +165,12 @@ impl Monitor {
             .iter()
             .filter_map(|member| state.peers.get(member)?.report.as_ref())
             .flat_map(|report| &report.logs)
-            .filter(|(name, log)| log.leader.is_some() && state.own.logs.contains_key(*name))
+            .filter(|(name, log)| {
+                let lists_this_node = |log: &LogHealth| log.members.contains(&state.own.name);
+                let own_log = state.own.logs.get(*name);
+                log.leader.is_some()
+                    && own_log.is_some_and(|own| lists_this_node(log) || !lists_this_node(own))
+            })
             .map(|(name, _)| name.clone())
             .collect()
     }

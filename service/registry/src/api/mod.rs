@@ -232,7 +232,7 @@ pub fn start(options: Options) -> io::Result<Handle> {
             while all.changed().await.is_ok() {
                 let names = all.borrow_and_update().clone();
                 let _ = tasks.send(Box::new(move |edge: &Rc<Shared>| {
-                    edge.act(|registry, now| registry.set_nodes(names, now));
+                    edge.change_members(names);
                 }));
             }
         });

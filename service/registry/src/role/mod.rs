@@ -16,11 +16,11 @@ use diwan_net::ServerOptions;
 use diwan_registry_wire::nodes::NODES_CLASS as CLASS;
 use diwan_role::settings::{ConfigError, within};
 use diwan_role::{
-    LogSpec, NacosPeer, Node, OwnInstance, PortKind, Prepared, RegisteredInstance, RegistryService,
-    Role, RoleDescriptor, RoleError, Running, Storage, Task, TlsSupport, WithoutMajority,
-    role_section, secrets,
+    Availability, ClusterView, LogSpec, NacosPeer, Node, OwnInstance, PortKind, Prepared,
+    RegisteredInstance, RegistryService, Role, RoleDescriptor, RoleError, Running, Storage, Task,
+    TlsSupport, WithoutMajority, role_section, secrets,
 };
-use diwan_service_host::Signals;
+use diwan_service_host::{CallError, Caller, PendingCall, Signals};
 
 use crate::api::{self, Http, Nodes, OPERATE_CLASS, Operators};
 use crate::settings::{Settings, Table};
@@ -202,7 +202,10 @@ impl Config {
             nodes: Some(Nodes {
                 name: node.name.clone(),
                 all: all.clone(),
-                caller: node.cluster.caller(CLASS, CALL_TIMEOUT),
+                caller: Arc::new(UnlessFenced {
+                    caller: node.cluster.caller(CLASS, CALL_TIMEOUT),
+                    view: node.view.clone(),
+                }),
             }),
             directory: Some(node.data.join("registry")),
             access_keys,
@@ -267,6 +270,21 @@ impl Config {
         }
         tracing::info!(%listen, http = %table.session_http, "registry listening");
         Ok(http)
+    }
+}
+
+/// Keeps a fenced node from replicating its outdated instances to the members.
+struct UnlessFenced {
+    caller: Arc<dyn Caller>,
+    view: Arc<ClusterView>,
+}
+
+impl Caller for UnlessFenced {
+    fn request(&self, to: &str, request: bytes::Bytes) -> PendingCall {
+        if self.view.availability(&[GROUP]) == Availability::Fenced {
+            return Box::pin(async { Err(CallError::NotSent("this node is fenced".to_owned())) });
+        }
+        self.caller.request(to, request)
     }
 }
 

@@ -20,6 +20,34 @@ impl Registry {
         self.let_go(id, now)
     }
 
+    /// Removes the matching instances of a service that one of `nodes` owns, without waiting for a
+    /// lease or the shrink guard.
+    pub fn remove_owned_by(
+        &mut self,
+        service: &ServiceName,
+        nodes: &[String],
+        matches: impl Fn(&RegistId) -> bool,
+        now: Now,
+    ) {
+        let Some(&id) = self.names.get(service) else {
+            return;
+        };
+
+        let mut owned: Vec<(RegistId, OriginId)> = Vec::new();
+        for (instance, copies) in &self.services[id].publishers {
+            for copy in copies.iter().filter(|copy| copy.origin != OWN) {
+                let owner = &*self.origins.get(copy.origin).node;
+                if matches(instance) && nodes.iter().any(|node| node == owner) {
+                    owned.push((instance.clone(), copy.origin));
+                }
+            }
+        }
+
+        for (instance, origin) in owned {
+            self.take(id, &instance, origin, None, now);
+        }
+    }
+
     /// Removes the instances whose grace period has ended, unless the shrink guard retains them.
     pub(super) fn grace_ended(&mut self, service: ServiceId, now: Now) {
         // The client may have reconnected to another node, so wait until all nodes have exchanged

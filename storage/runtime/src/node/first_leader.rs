@@ -5,11 +5,11 @@
 //! could vote a second time in the later term. The leader must therefore first prove that a majority
 //! without this member still follows it.
 
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_raft::{Body, ErrorCode, Identity, Role, Token};
+use diwan_raft::{Body, ErrorCode, Identity, PeerId, Role, Token};
 use diwan_replica::wire::Request;
 
 use super::{Node, without_cluster};
@@ -19,7 +19,7 @@ use crate::service::ServiceReply;
 /// Class of the request. Its content is a group name. The response is the term that a majority has
 /// just confirmed as a `u64`, or empty.
 pub(crate) const CONFIRM_LEADER: &str = "diwan.ConfirmLeader";
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Node {
     /// Returns the term of the request's sender if it must be confirmed.
@@ -80,14 +80,41 @@ impl Node {
     /// Handles [`CONFIRM_LEADER`].
     pub(crate) fn confirm_leadership(self: &Rc<Self>, group: String, reply: ServiceReply) {
         let node = Rc::downgrade(self);
-        self.read(&group.clone(), move |confirmation| {
-            let status = node.upgrade().and_then(|node| node.status(&group));
-            reply.send(match status {
-                Some(status) if confirmation.is_ok() && status.role == Role::Leader => {
-                    Bytes::copy_from_slice(&status.term.to_be_bytes())
-                }
-                _ => Bytes::new(),
+        self.read(&group.clone(), move |read| {
+            tokio::task::spawn_local(async move {
+                let term = confirmed_term(&node, &group, read.is_ok()).await;
+                reply.send(term.map_or_else(Bytes::new, |term| {
+                    Bytes::copy_from_slice(&term.to_be_bytes())
+                }));
             });
         });
     }
+}
+
+async fn confirmed_term(node: &Weak<Node>, group: &str, has_read: bool) -> Option<u64> {
+    let leader_status = || {
+        node.upgrade()?
+            .status(group)
+            .filter(|status| status.role == Role::Leader)
+    };
+    if has_read {
+        return Some(leader_status()?.term);
+    }
+
+    // A leader serves no reads before its first commit, for which it may need the empty member.
+    // Responses to its later heartbeats then confirm it instead.
+    let place = node.upgrade()?.place_of(group)?;
+    let election_timeout = node.upgrade()?.hosted.borrow()[place].election_timeout;
+    tokio::time::sleep(election_timeout).await;
+
+    let status = leader_status()?;
+    let has_responded = |voter: &PeerId| {
+        let follower = status.peers.iter().find(|follower| follower.peer == *voter);
+        status.leader.as_ref() == Some(voter)
+            || follower.is_some_and(|follower| follower.silent < election_timeout / 2)
+    };
+    status
+        .configuration
+        .is_majority(has_responded)
+        .then_some(status.term)
 }

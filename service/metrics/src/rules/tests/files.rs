@@ -190,7 +190,7 @@ fn a_rule_keeps_its_alerts_unless_its_name_or_labels_change() {
 
 #[test]
 fn builtin_alerts_are_documented() {
-    let manual = include_str!("../../../../../docs/operations.md");
+    let manual = include_str!("../../../../../docs/troubleshooting.md");
     for rule in parse(BUILTIN_TEXT).unwrap().iter().flat_map(|it| &it.rules) {
         assert!(
             manual.contains(&format!("| {} |", rule.name)),

@@ -109,6 +109,22 @@ impl Listing {
 }
 
 impl Shared {
+    /// Applies a change of the members. The ports of a former member are unlisted immediately. Its
+    /// clients' instances stay for a lease, so that those clients can move to another node.
+    pub(in crate::api) fn change_members(&self, members: Vec<String>) {
+        self.act(|registry, now| {
+            let known = registry
+                .nodes()
+                .into_iter()
+                .map(|peer| peer.node.to_string());
+            let former: Vec<String> = known.filter(|node| !members.contains(node)).collect();
+            for listing in &*self.nacos.own.borrow() {
+                registry.remove_owned_by(&listing.service, &former, |id| Kind::Own.has(id), now);
+            }
+            registry.set_nodes(members, now);
+        });
+    }
+
     /// Makes this node examine its instances again after a restriction has changed.
     pub(in crate::api) fn list_own_instances_again(&self) {
         for listing in &mut *self.nacos.own.borrow_mut() {
