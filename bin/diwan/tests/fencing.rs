@@ -127,6 +127,11 @@ fn old_members_stop_serving_after_a_forced_recovery() {
     old_members[0].wait_for_text("GET /cluster", "Stopped: this node is no longer a member");
     let write = old_members[0].http(&format!("PUT {ITEM}"), r#"{"content":"lost"}"#);
     assert_eq!(write.0, 503);
+    let (code, _, error) = old_members[0].cli(&["cluster", "recover", "--accept-loss"]);
+    assert!(
+        code == 1 && error.contains("has continued without this node"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -64,8 +64,9 @@ pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, Ap
         .iter()
         .filter(is_used)
         .filter_map(|group| {
-            let why = unready(&metrics.id, group).or_else(|| stalled(&health, &group.name))?;
-            Some(format!("{}: {why}", group.name))
+            let reason =
+                unready(&metrics.id, group).or_else(|| describe_stall(&health, &group.name))?;
+            Some(format!("{}: {reason}", group.name))
         })
         .collect();
     for role in admin
@@ -107,7 +108,7 @@ pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, Ap
     }
 }
 
-fn stalled(health: &HealthReport, group: &str) -> Option<String> {
+fn describe_stall(health: &HealthReport, group: &str) -> Option<String> {
     let log = health.logs.get(group)?;
     let is_stalled = log.is_stalled || log.availability != Availability::Serving;
     is_stalled.then(|| "this node makes no progress with the leader".to_owned())

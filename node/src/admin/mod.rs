@@ -240,8 +240,8 @@ async fn no_route(request: Request) -> ApiError {
 /// Passes a request to the routes of a role.
 async fn forward(role: &Role, view: &ClusterView, request: Request) -> Result<Response, ApiError> {
     if view.availability(role.role.logs) == Availability::Fenced {
-        let why = "this node is no longer a member of the cluster; run `diwan cluster status`";
-        return Err(ApiError::unavailable(why));
+        let message = "this node is no longer a member of the cluster; run `diwan cluster status`";
+        return Err(ApiError::unavailable(message));
     }
 
     let off = || {

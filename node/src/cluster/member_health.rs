@@ -35,7 +35,7 @@ pub(super) async fn examine(
     let mut troubles = Vec::new();
     // Every node reports a log with a future timestamp, so these problems can repeat.
     let mut clock_problems = BTreeSet::new();
-    for (name, member) in members {
+    for (name, member) in &mut *members {
         let report = responses.get(name).and_then(|result| result.as_ref().ok());
         clock_problems.extend(report.iter().flat_map(|report| &report.clock_problems));
 
@@ -61,7 +61,29 @@ pub(super) async fn examine(
             troubles.extend(files.map(|file| format!("{name} has a damaged file in {file}")));
         }
     }
+    troubles.extend(find_broken_links(members, &health_reports));
     troubles.extend(clock_problems.into_iter().cloned());
+    troubles
+}
+
+/// Two followers that cannot reach each other cannot elect a new leader, so one counts as failed.
+fn find_broken_links(
+    members: &mut BTreeMap<String, Member>,
+    reports: &BTreeMap<String, HealthReport>,
+) -> Vec<String> {
+    let mut troubles = Vec::new();
+    for (name, report) in reports {
+        let is_working = |node: &String| members.get(node).is_some_and(|member| !member.has_failed);
+        if is_working(name)
+            && let Some(other) = report.unreachable.iter().find(|node| is_working(node))
+            && let Some(member) = members.get_mut(name)
+        {
+            member.has_failed = true;
+            troubles.push(format!(
+                "{name} cannot reach {other}; check the network between them"
+            ));
+        }
+    }
     troubles
 }
 
@@ -102,4 +124,34 @@ fn describe_failure(
         return None;
     };
     Some(format!("{name} {problem}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broken_link_between_followers_counts_as_one_failure() {
+        let mut members = ["a", "b", "c"]
+            .map(|name| (name.to_owned(), Member::default()))
+            .into();
+        let reports = [("b", "c"), ("c", "b")].map(|(name, other)| {
+            let report = HealthReport {
+                unreachable: [other.to_owned()].into(),
+                ..HealthReport::default()
+            };
+            (name.to_owned(), report)
+        });
+
+        let troubles = find_broken_links(&mut members, &reports.into());
+
+        assert_eq!(
+            troubles,
+            ["b cannot reach c; check the network between them"]
+        );
+        assert_eq!(
+            members.values().filter(|member| member.has_failed).count(),
+            1
+        );
+    }
 }

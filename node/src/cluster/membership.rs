@@ -135,6 +135,10 @@ pub(crate) async fn apply(
         return Err(ONLY_GOOD_COPY);
     }
 
+    let has_damage = reports
+        .values()
+        .flatten()
+        .any(|report| !report.damaged_logs.is_empty());
     let health = monitor.reports();
     let cannot_write = |name: &str| {
         health
@@ -179,6 +183,14 @@ pub(crate) async fn apply(
     };
 
     let mut notes = Vec::from_iter(note);
+    if let (Some(old), _) = change.peers()
+        && has_damage
+    {
+        notes.push(format!(
+            "Warning: some members have damaged files. Keep the data directory of {old} until \
+             `diwan cluster status` lists none, because it may have the only good copy."
+        ));
+    }
     if let (_, Some(new)) = change.peers()
         && rows.iter().any(|row| row.error.is_none())
     {

@@ -32,11 +32,19 @@ pub(crate) enum RecoveryError {
          voter that does, or restart this node without that group's role"
     )]
     NoData(String),
-    #[error(
-        "nothing was changed, because {0} has already been recovered without this node; stop that \
-         node first if you want to discard its data instead"
-    )]
+    #[error("nothing was changed, because {0} has already been recovered without this node")]
     AlreadyRecovered(String),
+    #[error(
+        "nothing was changed, because the cluster has continued without this node and has newer \
+         data; if all of that is lost, stop all nodes, delete the file `members` in this node's \
+         data directory, start only this node, and repeat the command"
+    )]
+    Fenced,
+    #[error(
+        "nothing was changed, because {0} has newer data and a newer list of members; run the \
+         command on that node"
+    )]
+    OutdatedMembers(String),
     #[error(
         "nothing was changed, because {0} runs a release without epochs; upgrade it, or stop it to \
          leave it out"
@@ -75,6 +83,7 @@ pub(crate) async fn recover(
     let suffix = node.cluster_suffix().await.ok_or(RecoveryError::Stopped)?;
     let epoch = Epoch::from_suffix(&suffix);
     let reports = collect_reports(node, &metrics.groups, &epoch).await?;
+    check_is_current(node, monitor).await?;
 
     let mut plans = Vec::new();
     for group in &metrics.groups {
@@ -83,9 +92,8 @@ pub(crate) async fn recover(
     let survivors: BTreeSet<&PeerId> = plans.iter().flat_map(|plan| &plan.survivors).collect();
     let epoch_of = |node: &PeerId| reports.get(&node.to_string())?.epoch.as_ref();
 
-    let superseded_by = monitor.own_report().superseded_by;
     let mut epochs = survivors.iter().filter_map(|survivor| epoch_of(survivor));
-    let is_in_one_epoch = superseded_by.is_none() && epochs.all(|other| *other == epoch);
+    let is_in_one_epoch = epochs.all(|other| *other == epoch);
     if is_in_one_epoch && plans.iter().all(|plan| plan.is_working) {
         return Ok(describe_unchanged(&plans));
     }
@@ -100,11 +108,27 @@ pub(crate) async fn recover(
         return Err(RecoveryError::EarlierRelease((*old).clone()));
     }
 
-    let newest = superseded_by.unwrap_or(epoch);
-    let new_epoch = newest.next(diwan_clock::unix_ms(), diwan_runtime::random());
+    let new_epoch = epoch.next(diwan_clock::unix_ms(), diwan_runtime::random());
     execute(node, &metrics.id, &plans, &new_epoch).await?;
     wait_for_leaders(node, &plans).await?;
     Ok(describe_recovery(&plans, &new_epoch))
+}
+
+/// Rejects a node whose list of members is known to be outdated. A recovery from that list would
+/// discard the nodes with the newest data.
+async fn check_is_current(node: &NodeHandle, monitor: &Monitor) -> Result<(), RecoveryError> {
+    let own = monitor.own_report();
+    if own.describe_fence().is_some() {
+        return Err(RecoveryError::Fenced);
+    }
+
+    let mut newer = monitor.reports();
+    newer.retain(|_, report| report.has_newer_voters_than(&own));
+    let responses = probe(node, newer.keys(), ASK_TIMEOUT).await;
+    match responses.into_iter().find(|(_, response)| response.is_ok()) {
+        Some((name, _)) => Err(RecoveryError::OutdatedMembers(name)),
+        None => Ok(()),
+    }
 }
 
 /// Returns the reports of the voters that may take part in the recovery.

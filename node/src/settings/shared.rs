@@ -54,7 +54,7 @@ impl SharedSettings {
     }
 }
 
-/// Hashes a text without regard to the order of its lines, comments, spacing and line ends.
+/// Hashes a string without regard to the order of its lines, comments, spacing and line ends.
 fn digest_of_lines(text: &str) -> String {
     let lines: BTreeSet<String> = text
         .trim_start_matches('\u{feff}')

@@ -27,6 +27,8 @@ pub(super) struct Peer {
     pub(super) responded_at: Option<Duration>,
     /// Whether the node's host has refused the last connection, so that its process is not running.
     pub(super) is_down: bool,
+    /// The time since which the node has neither responded nor refused a connection.
+    pub(super) unreachable_since: Option<Duration>,
 }
 
 impl Peer {
@@ -102,6 +104,15 @@ impl Assessment {
     pub(super) fn step(&mut self, now: Duration, own: &mut HealthReport, peers: &Peers) {
         self.fences.superseded_by = self.newer_epoch(own, peers);
         own.superseded_by.clone_from(&self.fences.superseded_by);
+
+        for (node, peer) in peers {
+            if peer
+                .unreachable_since
+                .is_some_and(|since| now >= since + CUT_OFF_AFTER)
+            {
+                own.unreachable.insert(node.clone());
+            }
+        }
 
         for (name, log) in &own.logs {
             let tracker = self.trackers.entry(name.clone());

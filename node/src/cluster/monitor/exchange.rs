@@ -97,6 +97,8 @@ impl Monitor {
 
         let peer = state.peers.entry(node.to_string()).or_default();
         peer.is_down = is_down;
+        peer.unreachable_since =
+            (!has_responded && !is_down).then(|| peer.unreachable_since.unwrap_or(now));
         if has_responded {
             peer.responded_at = Some(now);
         }

@@ -19,6 +19,8 @@ pub(crate) struct HealthReport {
     pub(crate) superseded_by: Option<Epoch>,
     pub(crate) logs: BTreeMap<String, LogHealth>,
     pub(crate) settings: SharedSettings,
+    /// The nodes that may be running, but have not responded to this node for some time.
+    pub(crate) unreachable: BTreeSet<String>,
     pub(crate) is_disk_full: bool,
     pub(crate) is_disk_hung: bool,
     /// The age of the report when it was sent. It grows while one of the node's threads hangs.
@@ -86,6 +88,17 @@ impl HealthReport {
             let other_log = other.logs.get(name);
             other_log.is_some_and(|other_log| log.shares_history_with(other_log))
         })
+    }
+
+    pub(crate) fn has_newer_voters_than(&self, other: &Self) -> bool {
+        let is_newer = |(name, log): (&String, &LogHealth)| {
+            other.logs.get(name).is_some_and(|other_log| {
+                log.shares_history_with(other_log)
+                    && log.last_index > other_log.last_index
+                    && log.voters != other_log.voters
+            })
+        };
+        self.epoch == other.epoch && self.logs.iter().any(is_newer)
     }
 
     /// Returns the comma-separated names of the logs that match, if there are any.

@@ -197,3 +197,15 @@ fn a_restored_copy_or_another_cluster_fences_no_node() {
 
     assert_eq!(scenario.availability_after(60), Serving);
 }
+
+#[test]
+fn a_longer_log_with_other_voters_shows_that_the_members_are_outdated() {
+    let outdated = report("a");
+    let mut newer = report("d");
+    log(&mut newer).last_index += 2;
+    assert!(!newer.has_newer_voters_than(&outdated));
+
+    log(&mut newer).voters.insert("d".to_owned());
+    assert!(newer.has_newer_voters_than(&outdated));
+    assert!(!outdated.has_newer_voters_than(&newer));
+}
