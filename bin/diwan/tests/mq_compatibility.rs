@@ -46,6 +46,29 @@ fn consume(client: &mut Client, code: i32, fields: &Fields<'_>) -> Vec<String> {
     decode(&body).into_iter().map(text).collect()
 }
 
+/// Pulls from `offset` until the broker reports `end` as the next offset. On a busy host, one pull
+/// reaches its time limit for filters earlier.
+fn pull_until(
+    client: &mut Client,
+    code: i32,
+    fields: &Fields<'_>,
+    offset: &str,
+    end: &str,
+) -> Vec<String> {
+    let mut bodies = Vec::new();
+    let mut offset = offset.to_owned();
+    while offset != end {
+        let (response, body) = client.ask(code, &with(fields, &[("queueOffset", &offset)]), b"");
+        let messages = decode(&body).into_iter();
+        bodies.extend(messages.map(|message| String::from_utf8_lossy(message.body).into_owned()));
+
+        let next = response.fields.get("nextBeginOffset").unwrap();
+        assert_ne!(next, offset, "{:?}", response.remark);
+        next.clone_into(&mut offset);
+    }
+    bodies
+}
+
 fn subscribe(client: &mut Client, expression: &str, version: u64) {
     let subscription = json!({
         "topic": "orders", "subString": expression, "expressionType": "SQL92", "subVersion": version,
@@ -100,24 +123,22 @@ fn sql92_filters_select_the_same_messages_on_every_consume_path() {
     assert_eq!(unknown.code, response::SUBSCRIPTION_NOT_EXIST);
     let enclosed = with(&sql, &[("subscription", FILTER)]);
     assert_eq!(
-        consume(&mut client, code::LITE_PULL_MESSAGE, &enclosed),
+        pull_until(&mut client, code::LITE_PULL_MESSAGE, &enclosed, "0", "71"),
         expected
     );
     let (_, metrics) = queue.node.http("GET /metrics", "");
     assert!(metrics.contains("diwan_mq_filter_errors_total 1\n"));
-    let (end, _) = client.ask(
-        code::PULL_MESSAGE,
-        &with(&enclosed, &[("queueOffset", "61")]),
-        b"",
-    );
-    assert_eq!(end.fields.get("nextBeginOffset"), Some("71"));
+    assert!(pull_until(&mut client, code::PULL_MESSAGE, &enclosed, "61", "71").is_empty());
 
     subscribe(&mut client, "FALSE", 1);
     let newer = with(&sql, &[("subVersion", "2")]);
     let (outdated, _) = client.ask(code::PULL_MESSAGE, &newer, b"");
     assert_eq!(outdated.code, response::SUBSCRIPTION_NOT_LATEST);
     subscribe(&mut client, FILTER, 2);
-    assert_eq!(consume(&mut client, code::PULL_MESSAGE, &newer), expected);
+    assert_eq!(
+        pull_until(&mut client, code::PULL_MESSAGE, &newer, "0", "71"),
+        expected
+    );
 
     let back = [
         ("group", "billing"),
@@ -128,9 +149,13 @@ fn sql92_filters_select_the_same_messages_on_every_consume_path() {
 
     let filtered = [("expType", "SQL92"), ("exp", FILTER), ("maxMsgNums", "32")];
     let filtered = with(&pop("200"), &filtered);
-    // The second pop waits for the redelivery of the unacknowledged messages.
+    // The second round waits for the redelivery of the unacknowledged messages.
     for _ in 0..2 {
-        assert_eq!(consume(&mut client, code::POP_MESSAGE, &filtered), expected);
+        let mut popped = std::collections::BTreeSet::new();
+        while popped.len() < expected.len() {
+            popped.extend(consume(&mut client, code::POP_MESSAGE, &filtered));
+        }
+        assert_eq!(Vec::from_iter(popped), expected);
     }
     let retries = waiting_pull("%RETRY%billing", "0");
     assert_eq!(consume(&mut client, code::PULL_MESSAGE, &retries), ["3"]);

@@ -91,9 +91,14 @@ fn three_nodes_do_what_an_operator_asks() {
     let (_, body) = leader(&nodes).http("GET /raft/system", "");
     assert!(body.contains("\"taken\":1"), "{body}");
 
-    // Add two nodes: one as a voter, and one as a learner that is promoted later.
+    // Add two nodes: one as a voter, and one as a learner that is promoted later. They join only
+    // the system group, so they would not become ready with other roles.
     for id in &ids[3..] {
-        nodes.push(start(root.path(), id, &["--join"]));
+        nodes.push(start(
+            root.path(),
+            id,
+            &["--join", "--no-config", "--no-job", "--no-metrics"],
+        ));
     }
     let (code, why) = nodes[3].http("GET /readyz", "");
     assert!(

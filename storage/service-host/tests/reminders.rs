@@ -17,7 +17,7 @@ use diwan_service_host::{
 };
 use diwan_sim::Random;
 use diwan_sim::service::{Script, live};
-use diwan_testkit::{free_port, wait_timeout};
+use diwan_testkit::{eventually_async, free_port, wait_timeout};
 use serde::{Deserialize, Serialize};
 
 /// Reminders by name, each with its due time and the leader epoch in which it rang.
@@ -227,6 +227,14 @@ async fn reminders_survive_the_node_that_leads() {
         .await
         .unwrap();
     assert_eq!(heard.recv_timeout(timeout).unwrap(), "now");
+    // A member that started empty votes only once it has caught up.
+    for (node, _) in &nodes {
+        eventually_async("the member to catch up", async || {
+            let status = node.ask(|node| node.status("reminders")).await.flatten();
+            status.is_some_and(|status| status.applied > 0 && status.catching_up_to.is_none())
+        })
+        .await;
+    }
     nodes[1]
         .1
         .submit_repeatedly(remind("later", 1_500), timeout)
