@@ -32,7 +32,7 @@ fn an_entry_of_an_older_term_is_committed_by_counting() {
     is_caught(
         Bug::CommitOlderTerm,
         scenario,
-        "5 applies 2.2 where 1 applied 1.2",
+        "5 applies 2.2 where 2 applied 1.2",
     );
 }
 
