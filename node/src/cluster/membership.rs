@@ -9,8 +9,8 @@ use diwan_runtime::NodeHandle;
 
 use super::monitor::Monitor;
 use super::{
-    ASK_TIMEOUT, GroupReport, LeaderRequest, NO_MEMBER, NodeReport, PROBE_TIMEOUT, at_leader,
-    groups, may_fail, probe,
+    ASK_TIMEOUT, GroupReport, LeaderRequest, NO_LEADER, NO_MEMBER, NodeReport, PROBE_TIMEOUT,
+    at_leader, groups, may_fail, probe,
 };
 use crate::raft_operation::Operation;
 
@@ -104,7 +104,7 @@ pub(crate) async fn apply(
     change: &Change,
     wait_ms: Option<u64>,
 ) -> Result<MembershipResult, &'static str> {
-    let started = Instant::now();
+    let mut last_progress = Instant::now();
     let wait = wait_ms.map_or(START_TIMEOUT, Duration::from_millis);
     let (mut rows, mut done) = (Vec::new(), true);
     let (groups, unknown) = groups(node).await;
@@ -157,10 +157,14 @@ pub(crate) async fn apply(
                 Err(format!("{old} is not a member of the cluster"))
             }
             _ => {
-                let wait = wait.saturating_sub(started.elapsed());
+                let wait = wait.saturating_sub(last_progress.elapsed());
                 change_group(node, group, change, &gone, wait).await
             }
         };
+        // The time that one group needs to catch up must not use up the retries of the next.
+        if matches!(result, Ok((true, _))) {
+            last_progress = Instant::now();
+        }
         done &= result.is_ok();
         let (changed, voters) = result.clone().unwrap_or_else(|_| (false, known.clone()));
         rows.push(GroupChange {
@@ -269,6 +273,7 @@ async fn change_group(
 ///
 /// The leader aborts the change if the new member does not respond for two election timeouts. A
 /// node that is still starting can pause for that long, so the change is repeated for up to `wait`.
+/// So is a change that an election has interrupted.
 async fn add_member(
     node: &NodeHandle,
     request: &LeaderRequest,
@@ -276,7 +281,11 @@ async fn add_member(
     wait: Duration,
 ) -> Result<GroupReport, String> {
     let started = Instant::now();
-    let unresponsive = ChangeError::CatchUp(new.clone()).to_string();
+    let transient_errors = [
+        ChangeError::CatchUp(new.clone()).to_string(),
+        ChangeError::SteppedDown.to_string(),
+        NO_LEADER.to_owned(),
+    ];
     loop {
         let why = match at_leader(node, request, BUSY_TIMEOUT).await {
             Ok(report) => return Ok(report),
@@ -299,7 +308,7 @@ async fn add_member(
         if let Some(reason) = reason {
             return Err(format!("{why} ({reason})"));
         }
-        if why != unresponsive || remaining.is_zero() {
+        if !transient_errors.contains(&why) || remaining.is_zero() {
             return Err(why);
         }
     }
