@@ -35,10 +35,11 @@ impl Cluster {
         }
     }
 
-    /// Calls [`Node::wait_for_roles`] for every member.
+    /// Calls [`Node::wait_for_groups`] and [`Node::wait_for_roles`] for every member.
     #[track_caller]
     pub fn wait_for_roles(&self) {
         for node in &self.nodes {
+            node.wait_for_groups();
             node.wait_for_roles();
         }
     }

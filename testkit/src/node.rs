@@ -178,6 +178,18 @@ impl Node {
         }
     }
 
+    /// Waits until the node is ready and has committed entries in all of its Raft groups. A member
+    /// does not vote before that, so a test must wait for it before it kills a leader.
+    #[track_caller]
+    pub fn wait_for_groups(&self) {
+        self.wait_for_ready();
+        for group in self.get("/raft")["groups"].as_array().unwrap() {
+            let path = format!("/raft/{}", group.as_str().unwrap());
+            self.wait_for_json(&path, |group| group["committed"].as_u64() > Some(0));
+        }
+        self.wait_for_ready();
+    }
+
     /// Waits until all logs have the newest version, and thereby all features of this release.
     #[track_caller]
     pub fn wait_for_upgrade(&self) {

@@ -129,6 +129,13 @@ fn a_second_node_of_one_name_does_not_start() {
     assert!(why.contains(&refusal), "{why}");
 }
 
+/// Sets the content of [`ITEM`].
+#[track_caller]
+pub(crate) fn put_config(node: &Node, content: &str) {
+    let body = serde_json::json!({ "content": content });
+    node.wait_for_ok(&format!("PUT {ITEM}"), &body.to_string());
+}
+
 /// Bootstraps a cluster of three nodes. Returns the nodes and a function that starts another node
 /// with these peers.
 pub(crate) fn three(root: &Path) -> ([Node; 3], impl Fn(&Path, &str) -> Node) {
@@ -136,6 +143,7 @@ pub(crate) fn three(root: &Path) -> ([Node; 3], impl Fn(&Path, &str) -> Node) {
     let peers = hosts.clone().map(|host| host + ":8701").join(",");
     let start = move |data: &Path, host: &str| start_on_host_at(data, host, &["--peers", &peers]);
     let nodes = hosts.map(|host| start(&root.join(&host), &host));
+    nodes.iter().for_each(Node::wait_for_groups);
     nodes.iter().for_each(Node::wait_for_roles);
     (nodes, start)
 }

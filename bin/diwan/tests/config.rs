@@ -247,6 +247,7 @@ fn a_value_outlives_the_node_that_leads_and_apollo_reads_it_too() {
         .map(|id| Server::start(root.path(), id, &ids.join(",")))
         .collect();
     for server in &servers {
+        server.node.wait_for_groups();
         server.wait_for_api();
     }
     let publish = |server: &Server, dataid: &str, value: &str| {

@@ -8,7 +8,7 @@ use diwan_rocketmq::codes::request::GET_BROKER_CLUSTER_INFO;
 use diwan_testkit::{Cluster, Node, Signal, eventually, eventually_value, http, wait_timeout};
 use serde_json::{Value, json};
 
-use crate::cluster::ITEM;
+use crate::cluster::{ITEM, put_config};
 use crate::support::node_builder;
 use crate::support::remoting::Client;
 
@@ -38,7 +38,7 @@ fn start_cluster(root: &Path) -> (Cluster, String) {
 
     let user = json!({ "password": "a-long-password", "role": "admin" });
     cluster[0].wait_for_ok("PUT /config/v1/users/ann", &user.to_string());
-    publish(&cluster[0], "first");
+    put_config(&cluster[0], "first");
     let session: Value =
         serde_json::from_str(&wait_for_status(&cluster[0], LOG_IN, "", 200)).unwrap();
     let token = session["accessToken"].as_str().unwrap().to_owned();
@@ -47,13 +47,6 @@ fn start_cluster(root: &Path) -> (Cluster, String) {
         assert_eq!(wait_for_status(node, READ, &token, 200), "first");
     }
     (cluster, token)
-}
-
-fn publish(node: &Node, content: &str) {
-    node.wait_for_ok(
-        &format!("PUT {ITEM}"),
-        &json!({ "content": content }).to_string(),
-    );
 }
 
 /// Sends a request to the Nacos port. The status is 0 if the port is closed.
@@ -100,7 +93,7 @@ fn old_members_stop_serving_after_a_forced_recovery() {
         output.contains("epoch 1") && !output.contains("unchanged"),
         "{output}"
     );
-    publish(survivor, "recovered");
+    put_config(survivor, "recovered");
 
     old_members.iter_mut().for_each(Node::restart);
     for node in &*old_members {

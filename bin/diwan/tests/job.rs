@@ -370,6 +370,7 @@ fn no_due_time_is_lost_or_doubled_when_the_leader_dies() {
         .map(|id| Server::start(root.path(), id, &ids.join(",")))
         .collect();
     for server in &servers {
+        server.node.wait_for_groups();
         server.wait_for_api();
     }
     let executor = Executor::start(&servers.iter().collect::<Vec<_>>());

@@ -256,9 +256,10 @@ fn a_cluster_names_a_killed_node_and_gets_its_samples_back() {
         .map(|host| format!("{host}:8701"))
         .join(",");
     let node = |host: &String| start(root.path(), host, "", &["--peers", &peers]);
-    let [first, _second, third] = hosts.each_ref().map(node);
+    let nodes = hosts.each_ref().map(node);
+    nodes.iter().for_each(Node::wait_for_groups);
+    let [first, _second, third] = nodes;
     wait_for_values(&first, "count(up{job='diwan'})", &["3"]);
-    third.wait_for_ok("GET /readyz", "");
     assert_eq!(
         post(
             &third,

@@ -125,7 +125,9 @@ fn cluster_with_segments<'a>(
     let member = move |nth: usize| start(root, &hosts[nth], settings, &["--peers", &peers]);
     // The log gets its newest version only while all members are running.
     let [first, second, mut third] = [0, 1, 2].map(&member);
-    third.wait_for_upgrade();
+    for node in [&first, &second, &third] {
+        node.wait_for_upgrade();
+    }
     third.kill();
     send(&first, 0..80);
     for node in [&first, &second] {

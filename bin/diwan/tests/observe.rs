@@ -361,7 +361,7 @@ fn any_node_of_a_cluster_knows_all_traces() {
         .iter()
         .map(|id| start(root.path(), id, &peers))
         .collect();
-    nodes.iter().for_each(|(node, _)| node.wait_for_ready());
+    nodes.iter().for_each(|(node, _)| node.wait_for_groups());
     for (place, (_, otlp)) in nodes.iter().enumerate() {
         let trace = format!("{:032x}", place + 1);
         eventually("an accepted span", || send_span(otlp, &trace));

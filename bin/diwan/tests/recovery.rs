@@ -5,13 +5,8 @@ use std::path::Path;
 
 use diwan_testkit::Node;
 
-use crate::cluster::{ITEM, three};
+use crate::cluster::{ITEM, put_config, three};
 use crate::support::start_on_host_at;
-
-fn put(node: &Node, content: &str) {
-    let body = format!(r#"{{"content":"{content}"}}"#);
-    node.wait_for_ok(&format!("PUT {ITEM}"), &body);
-}
 
 fn cluster_id(node: &Node) -> String {
     let group = node.wait_for_json("/raft/system", |group| !group["cluster_id"].is_null());
@@ -21,7 +16,7 @@ fn cluster_id(node: &Node) -> String {
 /// Returns the intact node, which has the value `old`, and the two that have the value `new`.
 fn two_clusters(root: &Path) -> [Node; 3] {
     let (mut nodes, start) = three(root);
-    put(&nodes[0], "old");
+    put_config(&nodes[0], "old");
     nodes[0].wait_for_upgrade();
     nodes[0].wait_for_text(&format!("GET {ITEM}"), "old");
     let old_id = cluster_id(&nodes[0]);
@@ -33,7 +28,7 @@ fn two_clusters(root: &Path) -> [Node; 3] {
     }
     nodes[1..].iter().for_each(Node::wait_for_roles);
     assert!(nodes[1].log().contains("raft.begin_with_all"));
-    put(&nodes[1], "new");
+    put_config(&nodes[1], "new");
     let new_id = cluster_id(&nodes[1]);
     assert_ne!(new_id, old_id);
 

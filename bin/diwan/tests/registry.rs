@@ -397,7 +397,7 @@ fn three_nodes_are_asked_together() {
         .collect();
     nodes
         .iter()
-        .for_each(|registry| registry.node.wait_for_ready());
+        .for_each(|registry| registry.node.wait_for_groups());
     let first = &nodes[0];
     eventually_value(
         || first.run(&["nodes", "--json"]).1,
@@ -494,7 +494,7 @@ fn access_keys_are_in_the_log() {
     let mut nodes: Vec<Registry> = ids.iter().map(start).collect();
     nodes
         .iter()
-        .for_each(|registry| registry.node.wait_for_ready());
+        .for_each(|registry| registry.node.wait_for_groups());
     let mut other = nodes.remove(2);
     let first = &nodes[0];
     let put =

@@ -49,7 +49,7 @@ fn three_nodes_do_what_an_operator_asks() {
         .iter()
         .map(|id| start(root.path(), id, &["--peers", &peers]))
         .collect();
-    nodes.iter().for_each(Node::wait_for_ready);
+    nodes.iter().for_each(Node::wait_for_groups);
 
     // Only the leader accepts writes. Every node serves reads.
     let first = leader(&nodes).id.clone();

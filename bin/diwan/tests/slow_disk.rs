@@ -2,16 +2,11 @@
 
 use diwan_testkit::{Cluster, Node, free_host, wait_for_leader};
 
-use crate::cluster::ITEM;
+use crate::cluster::put_config;
 use crate::support::{compile_preload_library, node_builder};
 
 fn config_term(node: &Node) -> u64 {
     node.get("/raft/config")["term"].as_u64().unwrap()
-}
-
-fn put_config(node: &Node, content: &str) {
-    let body = serde_json::json!({ "content": content });
-    node.wait_for_ok(&format!("PUT {ITEM}"), &body.to_string());
 }
 
 #[test]

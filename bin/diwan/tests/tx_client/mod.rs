@@ -73,6 +73,8 @@ fn start_many(count: usize) -> World {
         start_node(root.path(), id, &more)
     };
     let mut nodes: Vec<Node> = ids.iter().map(node).collect();
+    nodes.iter().for_each(Node::wait_for_groups);
+
     World {
         node: nodes.remove(0),
         listen: listens,
