@@ -75,6 +75,8 @@ const PACE: u32 = 3;
 const USUAL_MAX: Duration = Duration::from_millis(1);
 /// Interval between checks for free space while the disk is full.
 const FULL_RETRY: Duration = Duration::from_millis(100);
+/// Idle time after which the log records its last sync.
+const RECORD_SYNC_AFTER: Duration = Duration::from_secs(1);
 /// Interval between reports of WAL statistics.
 const STATS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -109,6 +111,20 @@ impl Disk {
     }
 }
 
+/// Returns the next job, or `None` if the node is stopping.
+fn wait_for_job(
+    wal: &mut Wal<OsDirectory>,
+    jobs: &mpsc::Receiver<Job>,
+) -> Result<Option<Job>, diwan_wal::Error> {
+    if let Ok(job) = jobs.recv_timeout(RECORD_SYNC_AFTER) {
+        return Ok(Some(job));
+    }
+
+    // The record needs no sync of its own, which would delay the next job.
+    wal.record_sync()?;
+    Ok(jobs.recv().ok())
+}
+
 fn run(
     mut wal: Wal<OsDirectory>,
     mut marker: TailMarker,
@@ -125,7 +141,7 @@ fn run(
         let first = if full {
             todo.recv_timeout(FULL_RETRY)
         } else {
-            todo.recv().map_err(|_| RecvTimeoutError::Disconnected)
+            wait_for_job(&mut wal, todo)?.ok_or(RecvTimeoutError::Disconnected)
         };
         if first == Err(RecvTimeoutError::Disconnected) {
             return Ok(());

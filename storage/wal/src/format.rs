@@ -49,7 +49,7 @@
 //! - The **mark** is the end of the last completed fdatasync. An invalid batch below the highest
 //!   mark was durable, so it is corruption. An invalid batch above it is a torn tail of
 //!   unacknowledged writes and is truncated. Corruption of the last synced batch looks like a torn
-//!   tail, because no later batch proves that it was durable.
+//!   tail, until a later batch proves that it was durable. An idle log gets an empty one for that.
 //! - The **epoch** increases each time the log is opened. Intact batches may remain after a
 //!   truncated tail, and they would rejoin the chain if the lost batch were rewritten with the same
 //!   bytes. Opening therefore syncs what it found, then writes and syncs an empty batch with the

@@ -258,6 +258,19 @@ impl<D: Directory> Wal<D> {
         Ok(self.mark)
     }
 
+    /// Writes an empty batch whose mark proves the last sync. Recovery then reports corruption of
+    /// the last synced batch, which otherwise looks like a torn write. Does nothing on a full disk.
+    pub fn record_sync(&mut self) -> Result<(), Error> {
+        self.check()?;
+
+        let mut empty = Batch::new();
+        match self.make_room(empty.bytes(), Allowance::Entries) {
+            Ok(()) => self.put(&mut empty),
+            Err(Error::Full) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Returns whether the reserve is available. Without it, entries are rejected.
     pub fn has_reserve(&self) -> bool {
         self.files.ready() > 0
