@@ -35,9 +35,10 @@ struct PageRequest {
     after: Option<(u64, u32)>,
 }
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Progress {
     cluster_id: Option<u64>,
+    cluster_suffix: String,
     applied: u64,
 }
 
@@ -92,6 +93,7 @@ async fn progress_of(node: &NodeHandle, log: &str) -> Option<Progress> {
     let status = node.of(log).ask(move |node| node.status(&name)).await??;
     Some(Progress {
         cluster_id: status.cluster_id.map(|id| id.random),
+        cluster_suffix: node.cluster_suffix().await?,
         applied: status.applied,
     })
 }
@@ -103,9 +105,11 @@ async fn read_page(
 ) -> Option<Bytes> {
     let request: PageRequest = serde_json::from_slice(&request).ok()?;
     let (_, archive) = archives.into_iter().find(|(log, _)| *log == request.log)?;
-    if let Some(wanted) = request.progress {
+    if let Some(wanted) = &request.progress {
         let own = progress_of(&node, &request.log).await?;
-        if own.cluster_id != wanted.cluster_id || own.applied < wanted.applied {
+        let shares_history =
+            own.cluster_id == wanted.cluster_id && own.cluster_suffix == wanted.cluster_suffix;
+        if !shares_history || own.applied < wanted.applied {
             return None;
         }
     }

@@ -17,7 +17,7 @@ use diwan_wal::GroupId;
 use tokio::sync::mpsc;
 
 use crate::dial::Dialing;
-use crate::directory::DataDirectory;
+use crate::directory::{DataDirectory, DirectoryError};
 use crate::error::StartError;
 use crate::integrity::DamageList;
 use crate::node::{Node, Task, without_cluster};
@@ -30,6 +30,9 @@ const PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct Shared {
     /// Lock on the data directory. It is released after the logs are closed.
     directory: Mutex<DataDirectory>,
+    /// A copy of the directory's suffix. Every Raft message needs it, and must not wait for a sync
+    /// of the directory.
+    cluster_suffix: Mutex<Option<Arc<str>>>,
     /// Whether a group on either thread has started a log.
     pub(crate) has_log: AtomicBool,
     companion_members: Mutex<BTreeSet<PeerId>>,
@@ -43,6 +46,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Shared {
     pub(crate) fn new(directory: DataDirectory, damage: DamageList) -> Arc<Self> {
         Arc::new(Self {
+            cluster_suffix: Mutex::new(directory.cluster().map(Arc::from)),
             directory: Mutex::new(directory),
             has_log: AtomicBool::new(false),
             companion_members: Mutex::default(),
@@ -52,6 +56,17 @@ impl Shared {
 
     pub(crate) fn directory(&self) -> MutexGuard<'_, DataDirectory> {
         lock(&self.directory)
+    }
+
+    pub(crate) fn cluster_suffix(&self) -> Option<Arc<str>> {
+        lock(&self.cluster_suffix).clone()
+    }
+
+    pub(crate) fn set_cluster_suffix(&self, suffix: &str) -> Result<(), DirectoryError> {
+        let mut directory = self.directory();
+        directory.set_cluster(suffix)?;
+        *lock(&self.cluster_suffix) = Some(suffix.into());
+        Ok(())
     }
 
     /// Returns the nodes that are members of the companion's groups.

@@ -199,6 +199,7 @@ pub fn start(options: NodeOptions, groups: Vec<GroupOptions>) -> Result<NodeHand
         let (wal, recovery) = &logs[usize::from(group.keeps_entries)];
         StoredGroup {
             options: group,
+            cluster_suffix: directory.cluster().unwrap_or_default(),
             directory: directory.path().join("groups").join(file_name(&group.name)),
             reader: wal.reader(),
             recovery,

@@ -162,8 +162,11 @@ impl Node {
         mut members: BTreeSet<PeerId>,
         temporary: &Path,
     ) -> Download {
+        let group = self.with_group(place, |hosted| hosted.name.clone());
         let request = CopyRequest {
-            group: self.with_group(place, |hosted| hosted.name.clone()),
+            cluster_id: self.cluster_id_of(&group),
+            cluster_suffix: self.cluster_suffix(),
+            group,
             attachment: Some(name.to_owned()),
             ..CopyRequest::default()
         };

@@ -33,6 +33,9 @@ pub(super) struct CopyRequest {
     /// Random part of the ID of the requester's cluster.
     #[prost(fixed64, optional, tag = "5")]
     pub(super) cluster_id: Option<u64>,
+    /// The requester's cluster suffix, which changes with each restore and forced recovery.
+    #[prost(string, tag = "6")]
+    pub(super) cluster_suffix: String,
 }
 
 #[derive(Clone, Copy, Message)]
@@ -59,6 +62,13 @@ impl Node {
             let node = node.clone();
             tokio::task::spawn_local(async move {
                 let response = match (node.place_of(&request.group), &request.attachment) {
+                    (Some(_), _) if !node.shares_history_with(&request) => {
+                        tracing::debug!(
+                            request.group,
+                            "rejected a request for a copy from another cluster or epoch"
+                        );
+                        Some(CopyResponse::default())
+                    }
                     (None, _) => Some(CopyResponse::default()),
                     (Some(place), Some(name)) => node.open_attachment(place, name).await,
                     (Some(place), None) => node.open_snapshot(place, &request).await,
@@ -68,6 +78,18 @@ impl Node {
                 }
             });
         });
+    }
+
+    /// Returns the random part of the ID of a group's cluster.
+    pub(super) fn cluster_id_of(&self, group: &str) -> Option<u64> {
+        Some(self.status(group)?.cluster_id?.random)
+    }
+
+    /// Another cluster or epoch can have a file with the same name and other content.
+    fn shares_history_with(&self, request: &CopyRequest) -> bool {
+        let own_id = self.cluster_id_of(&request.group);
+        request.cluster_suffix == self.cluster_suffix()
+            && request.cluster_id.is_none_or(|id| Some(id) == own_id)
     }
 
     async fn open_attachment(self: &Rc<Self>, place: usize, name: &str) -> Option<CopyResponse> {
@@ -96,12 +118,6 @@ impl Node {
         request: &CopyRequest,
     ) -> Option<CopyResponse> {
         let status = self.status(&request.group)?;
-        if request.cluster_id.is_some()
-            && request.cluster_id != status.cluster_id.map(|id| id.random)
-        {
-            return Some(CopyResponse::default());
-        }
-
         let (index, needs_entries) = self.with_group(place, |hosted| {
             let snapshots = &hosted.snapshots;
             let oldest = snapshots

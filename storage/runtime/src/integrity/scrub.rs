@@ -1,7 +1,7 @@
 //! The two background threads that search for damage.
 //!
-//! The *monitor* checks every few seconds that all files exist, and repeats failed repairs. The
-//! *scrub* reads all files at a limited rate. Both work from a list that may be outdated, so the
+//! The *presence check* verifies every few seconds that all files exist, and repeats failed repairs.
+//! The *scrub* reads all files at a limited rate. Both work from a list that may be outdated, so the
 //! node verifies a suspect snapshot or attachment again before it reports the file.
 
 use std::collections::BTreeSet;
@@ -22,9 +22,9 @@ use crate::handle::NodeHandle;
 use crate::node::Node;
 use crate::{attachments, snapshot};
 
-const MONITOR_INTERVAL_MIN: Duration = Duration::from_secs(2);
-const MONITOR_INTERVAL_MAX: Duration = Duration::from_secs(10);
-/// The pause after a round of the monitor is this many times as long as the round.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// The pause after a round of the presence check is this many times as long as the round.
 const PAUSE_PER_ROUND: u32 = 50;
 /// Number of bytes after which the scrub pauses.
 const BURST_BYTES: u64 = 256 << 10;
@@ -83,8 +83,8 @@ impl NodeHandle {
     pub fn start_scrub(&self, options: ScrubOptions) -> io::Result<()> {
         let node = self.clone();
         thread::Builder::new()
-            .name("diwan-monitor".to_owned())
-            .spawn(move || node.run_monitor())?;
+            .name("diwan-presence".to_owned())
+            .spawn(move || node.run_presence_check())?;
 
         if let Some(interval) = options.interval {
             let node = self.clone();
@@ -113,7 +113,7 @@ impl NodeHandle {
         Some(inventory)
     }
 
-    fn run_monitor(&self) {
+    fn run_presence_check(&self) {
         let mut handled_wal_files = BTreeSet::new();
         while let Some(inventory) = self.inventory() {
             let started = Instant::now();
@@ -126,7 +126,7 @@ impl NodeHandle {
             self.repeat_repairs();
 
             let pause = started.elapsed() * PAUSE_PER_ROUND;
-            thread::sleep(pause.clamp(MONITOR_INTERVAL_MIN, MONITOR_INTERVAL_MAX));
+            thread::sleep(pause.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX));
         }
     }
 
@@ -255,7 +255,7 @@ impl NodeHandle {
         };
 
         // Until the logs are replayed, the states do not list their newest files.
-        thread::sleep(MONITOR_INTERVAL_MIN);
+        thread::sleep(CHECK_INTERVAL_MIN);
         while let Some(inventory) = self.inventory() {
             let started = Instant::now();
             self.scrub_wals(&inventory, &mut pacer);
@@ -269,7 +269,7 @@ impl NodeHandle {
                 thread::sleep(
                     interval
                         .saturating_sub(started.elapsed())
-                        .min(MONITOR_INTERVAL_MAX),
+                        .min(CHECK_INTERVAL_MAX),
                 );
             }
         }

@@ -31,6 +31,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The stored data of a group that has not started yet.
 pub(crate) struct StoredGroup<'a> {
     pub(crate) options: &'a GroupOptions,
+    pub(crate) cluster_suffix: &'a str,
     pub(crate) directory: PathBuf,
     pub(crate) reader: Reader<OsFile>,
     pub(crate) recovery: &'a Recovery,
@@ -198,6 +199,7 @@ impl StoredGroup<'_> {
                 compacted: state.log.compacted.index,
                 last: state.log.last,
                 cluster_id: state.hard_state.identity.final_id().map(|id| id.random),
+                cluster_suffix: self.cluster_suffix.to_owned(),
             },
             directory: self.directory.clone(),
             log: self.reader.clone(),

@@ -25,8 +25,7 @@ pub(crate) fn without_cluster(name: &str) -> &str {
 impl NodeHandle {
     /// Returns the cluster's suffix, which may be empty. Returns `None` if the node has stopped.
     pub async fn cluster_suffix(&self) -> Option<String> {
-        self.ask(|node| node.shared.directory().cluster().unwrap_or("").to_owned())
-            .await
+        self.ask(|node| node.cluster_suffix()).await
     }
 
     /// See [`Raft::set_electable`].
@@ -43,18 +42,22 @@ impl NodeHandle {
 }
 
 impl Node {
+    pub(crate) fn cluster_suffix(&self) -> String {
+        self.shared.cluster_suffix().unwrap_or_default().to_string()
+    }
+
     /// Stores a new suffix. The node then exchanges Raft messages only with nodes that also have it.
     ///
     /// # Errors
     ///
     /// Fails if the data directory cannot be written.
     pub fn set_cluster_suffix(&self, suffix: &str) -> Result<(), DirectoryError> {
-        self.shared.directory().set_cluster(suffix)
+        self.shared.set_cluster_suffix(suffix)
     }
 
     /// Returns a group's name as used in messages, with the cluster suffix if there is one.
     pub(crate) fn name_for_members<'a>(&self, group: &'a str) -> Cow<'a, str> {
-        match self.shared.directory().cluster() {
+        match self.shared.cluster_suffix() {
             Some(cluster) => format!("{group}{MARK}{cluster}").into(),
             None => group.into(),
         }
@@ -63,14 +66,14 @@ impl Node {
     /// Returns the index of the group named in a member's message. A node without any log joins the
     /// first cluster that contacts it.
     pub(crate) fn place_for_members(&self, said: &str) -> Option<usize> {
-        let own = self.shared.directory().cluster().map(str::to_owned);
+        let own = self.shared.cluster_suffix();
         let marked = said.rsplit_once(MARK);
-        match (own, marked) {
+        match (own.as_deref(), marked) {
             (Some(own), Some((group, cluster))) if own == cluster => self.place_of(group),
             (None, _) if self.place_of(said).is_some() => self.place_of(said),
             (_, Some((group, cluster))) if !self.shared.has_log.load(Relaxed) => {
                 let place = self.place_of(group)?;
-                let joined = self.shared.directory().set_cluster(cluster);
+                let joined = self.shared.set_cluster_suffix(cluster);
                 if let Err(error) = joined {
                     self.fail(error.to_string());
                     return None;
