@@ -3,6 +3,7 @@
 
 mod access;
 mod admin_api;
+mod advertise;
 mod alerts;
 mod backup;
 mod call;

@@ -1,0 +1,55 @@
+//! Addresses that a node reports to clients, when they differ from its listen addresses.
+
+use diwan_rocketmq::codes::request::SEND_MESSAGE_V2;
+use diwan_testkit::{Cluster, eventually, eventually_value, free_host, http};
+
+use crate::mq::SEND;
+use crate::mq_segments::connect;
+use crate::support::node_builder;
+
+#[test]
+fn server_lists_have_the_advertised_addresses_of_other_nodes() {
+    let root = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(root.path(), 2, |index| {
+        node_builder()
+            .env("DIWAN__CONFIG__OPEN", true)
+            .env("DIWAN__CONFIG__ADVERTISE", format!("localhost:1884{index}"))
+            .env(
+                "DIWAN__CONFIG__ADVERTISE_APOLLO",
+                format!("localhost:1808{index}"),
+            )
+    });
+
+    for (port, request, expected) in [
+        (8848, "GET /nacos/serverlist", "localhost:18841"),
+        (8080, "GET /services/config", "http://localhost:18081/"),
+    ] {
+        let address = format!("{}:{port}", cluster[0].host);
+        eventually_value(
+            || http(&address, request, &format!("Host: {address}\r\n"), ""),
+            |response| {
+                response
+                    .as_ref()
+                    .is_some_and(|(_, list)| list.contains(expected))
+            },
+        );
+    }
+}
+
+#[test]
+fn an_offset_message_id_has_the_address_of_an_advertised_name() {
+    let root = tempfile::tempdir().unwrap();
+    let node = node_builder()
+        .env("DIWAN__MQ__ADVERTISE", "localhost:10911")
+        .start_on_host(&root.path().join("data"), &free_host());
+    let mut client = connect(&node);
+
+    eventually("an ID that starts with 127.0.0.1:10911", || {
+        let (response, _) = client.ask(SEND_MESSAGE_V2, &SEND, b"order");
+        let response = format!("{response:?}");
+        response
+            .contains("7F00000100002A9F")
+            .then_some(())
+            .ok_or(response)
+    });
+}
