@@ -124,6 +124,9 @@ def _restart(scenario: Scenario, kind: FileKind) -> None:
 
 def _expect_repair(scenario: Scenario, path: Path, damaged_content: bytes | None) -> None:
     def is_repaired() -> bool:
+        if path.suffix != ".seg" and _is_superseded(scenario.victim, path.parent):
+            return True
+
         content = _read(path)
         if content is not None:
             return content != damaged_content
@@ -133,6 +136,13 @@ def _expect_repair(scenario: Scenario, path: Path, damaged_content: bytes | None
 
     if scenario.victim in scenario.cluster.members:
         expect(Invariant.REPAIR, f"{path.relative_to(Path.cwd())} is repaired", is_repaired)
+
+
+def _is_superseded(node: Node, snapshot: Path) -> bool:
+    """A node may keep an old snapshot that a member has downloaded. Only the queue needs more than its newest one."""
+    if snapshot.parent.name == "mq":
+        return bool(int(snapshot.name.removeprefix("snapshot-")) < node.get("/raft/mq")["compacted"])
+    return any(other > snapshot for other in snapshot.parent.glob("snapshot-*[0-9]"))
 
 
 def _has_data(path: Path) -> bool:
