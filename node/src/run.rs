@@ -1,12 +1,12 @@
 //! Starts a node, and stops it on a signal or a failure.
 
+use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, Read as _};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use diwan_archive::Retention;
 use diwan_raft::PeerId;
 use diwan_role::{LogSpec, RoleError, Storage};
 use diwan_runtime::{DirectoryError, GroupOptions, NodeClock, NodeHandle, NodeOptions, StartError};
@@ -190,10 +190,7 @@ async fn serve(
     let is_new = diwan_runtime::node_of(&settings.data).is_none();
     let storage = Storage {
         data: settings.data.clone(),
-        retention: Retention {
-            keep_ms: settings.archive.keep_hours * 3_600_000,
-            entries_max: settings.archive.entries_max,
-        },
+        view: Arc::default(),
         archives: Arc::default(),
         registry: Arc::default(),
         metrics: Arc::default(),
@@ -230,15 +227,12 @@ async fn serve(
     let backed_up_settings = Arc::new(settings.shared.0.clone());
     let engine_name = settings.engine_at.as_ref().map(ToString::to_string);
     let monitored_settings = settings.shared.clone();
+    let mut static_members = BTreeSet::new();
     let (node, logs) = match settings.engine_at.take() {
         None => (start_node(settings, clock, groups)?, None),
         Some(address) => {
-            let members = settings
-                .initial
-                .peers
-                .iter()
-                .map(PeerId::to_string)
-                .collect();
+            let members = Vec::from_iter(settings.initial.peers.iter().map(PeerId::to_string));
+            static_members.extend(members.clone());
             let node = start_node(settings, clock, Vec::new())?;
             let logs = engine::start(&node, &node_name, members, address, &engine, groups);
             let logs = logs.await?;
@@ -251,7 +245,7 @@ async fn serve(
         data: storage.data.clone(),
         segment_bytes,
         cluster: Arc::new(role_cluster::NodeCluster(node.clone())),
-        view: Arc::default(),
+        view: storage.view.clone(),
         ports: ports.clone(),
         registry: storage.registry.clone(),
         config: Arc::default(),
@@ -273,7 +267,14 @@ async fn serve(
     }
 
     let enforcement = Enforcement::new(own.view.clone(), transport.clone(), own.users.clone());
-    let monitor = Monitor::start(node.clone(), &own.data, monitored_settings, enforcement).await;
+    let monitor = Monitor::start(
+        node.clone(),
+        &own.data,
+        monitored_settings,
+        static_members,
+        enforcement,
+    )
+    .await;
     let monitor = monitor.map_err(io("starting the disk probe"))?;
 
     tracing::info!(node = %node_name, data = %own.data.display(), %admin_at, group, "started");

@@ -37,7 +37,7 @@ fn a_hung_disk_counts_as_a_failure_even_without_writes() {
             .env("LD_PRELOAD", library.display())
             .env("HANG_FILE", hang_file(index).display())
     });
-    cluster.iter().for_each(Node::wait_for_ready);
+    cluster.iter().for_each(Node::wait_for_groups);
     let leader = wait_for_leader(&cluster, "mq");
     let hung = &cluster[leader];
     let other = &cluster[(leader + 1) % 3];
@@ -91,7 +91,10 @@ fn a_node_that_is_missing_from_one_group_is_not_ready() {
         &format!("POST /raft/system/add-peer?peer={}", second.id),
         "",
     );
-    second.wait_for_text("GET /readyz", "mq: this node is not a member yet");
+    second.wait_for_response("GET /readyz", "", |status, reason| {
+        assert_eq!(status, 503);
+        reason.contains("mq: this node is not a member yet") && !reason.contains("system:")
+    });
     second.wait_for_text("GET /cluster", "the groups have different members");
 
     first.cli_ok(&["cluster", "add", &second.id]);

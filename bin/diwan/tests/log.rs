@@ -9,10 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use diwan_testkit::{
-    Etcd, Node, Postgres, Signal, decode_output, eventually, eventually_value, free_address, http,
+    Cluster, Etcd, Node, Postgres, Signal, decode_output, eventually, eventually_value,
+    free_address, http,
 };
 
-use crate::support::{diwan, start_node};
+use crate::support::{diwan, node_builder, start_node};
 
 /// Starts three nodes with a lease of one second and only the system log.
 fn nodes(root: &Path, url: &str) -> Vec<Node> {
@@ -231,6 +232,22 @@ fn on_postgres() {
     let url = postgres.url();
     no_money_is_lost(&format!("{url}&schema=bank"), &["--tcc"]);
     nothing_acknowledged_is_lost(&url, || postgres.kill(), || postgres.run());
+}
+
+#[test]
+#[ignore = "needs etcd and PostgreSQL"]
+fn nodes_on_an_external_store_compare_their_settings() {
+    let etcd = Etcd::start(&[]);
+    let root = tempfile::tempdir().unwrap();
+
+    let cluster = Cluster::start(root.path(), 2, |index| {
+        node_builder()
+            .args(["--log", &etcd.url()])
+            .args(OFF)
+            .env("DIWAN__ARCHIVE__KEEP_HOURS", index + 1)
+    });
+
+    cluster[0].wait_for_text("GET /cluster", "archive.keep_hours differs");
 }
 
 /// Stops the nodes, copies their logs to the other store, and restarts the nodes on that store.

@@ -264,11 +264,11 @@ fn a_snapshot_is_replaced_while_running_and_at_the_start() {
     }
 }
 
-fn flip_first_release(archive: &Path) {
-    let bytes = fs::read(archive).unwrap();
+fn flip_first_release(file: &Path) {
+    let bytes = fs::read(file).unwrap();
     for (offset, window) in (0..).zip(bytes.windows(10)) {
         if window == b"release 01" {
-            flip_at(archive, offset);
+            flip_at(file, offset);
         }
     }
 }
@@ -294,6 +294,51 @@ fn an_archive_is_set_aside_and_copied_from_the_other_members() {
         node.wait_for_text(&first_release, "release 01");
     }
     assert!(node.data.join("archive/config.redb.replaced").exists());
+
+    node.kill();
+    fs::remove_dir_all(node.data.join("archive")).unwrap();
+    node.restart();
+    wait_for_repairs(node, 1);
+    node.wait_for_text(&first_release, "release 01");
+}
+
+#[test]
+fn a_corrupt_last_write_is_not_taken_for_a_torn_one() {
+    let root = tempfile::tempdir().unwrap();
+    let mut node = start(root.path(), builder("config", 0));
+    node.wait_for_upgrade();
+    node.wait_for_ok("PUT /meta/last", "release 01");
+    node.stop();
+
+    flip_first_release(&node.data.join("wal/00000001.segment"));
+
+    let mut rejected = builder("config", 0).start_on_host(&node.data, &node.host);
+    assert_eq!(rejected.wait_for_exit().code(), Some(7));
+}
+
+#[test]
+fn a_member_of_another_epoch_supplies_no_copy() {
+    let root = tempfile::tempdir().unwrap();
+    let mut nodes = Cluster::start(root.path(), 2, |_| {
+        builder("config", 0).env("DIWAN_LOG", "info,diwan_runtime::integrity=debug")
+    });
+    fill_config(&nodes);
+    nodes[1].kill();
+    nodes[0].cli_ok(&["cluster", "recover", "--accept-loss"]);
+
+    // Without a token, only members may connect. A new node takes the old one's address for that.
+    let host = nodes[1].host.clone();
+    let mut successor = builder("config", 0)
+        .args(["--join"])
+        .start_on_host(&root.path().join("successor"), &host);
+    nodes[0].cli_ok(&["cluster", "add", &successor.id]);
+    successor.kill();
+
+    fs::remove_dir_all(nodes[1].data.join("groups/config")).unwrap();
+    let outsider = builder("config", 0).start_on_host(&nodes[1].data, &host);
+
+    nodes[0].wait_for_log("rejected a request for a copy", 2);
+    assert!(!outsider.data.join("groups/config").exists());
 }
 
 #[test]
@@ -385,6 +430,10 @@ fn a_restored_node_keeps_the_retention_of_its_backup() {
         "4321",
     );
 
-    flip(&Path::new(&data).join("restored-settings"));
-    assert_eq!(run(&check).0, 2);
+    for damage in [flip, delete] {
+        damage(&Path::new(&data).join("restored-settings"));
+        assert_eq!(run(&check).0, 2);
+    }
+    delete(&Path::new(&data).join("restored-settings.created"));
+    assert_eq!(run(&check).0, 0);
 }

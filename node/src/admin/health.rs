@@ -47,6 +47,12 @@ pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, Ap
         return Err(ApiError::unavailable("the disk does not finish its writes"));
     }
 
+    // Only the leaders' reports show which groups exist without this node.
+    let mut leaders = metrics
+        .groups
+        .iter()
+        .filter_map(|group| group.status.leader.as_ref());
+    let awaits_reports = leaders.any(|leader| !admin.monitor.has_contacted(&leader.to_string()));
     let led_elsewhere = admin.monitor.logs_led_elsewhere();
     let later = admin.roles.iter().filter(|role| role.role.came_later);
     let later: Vec<&str> = later.flat_map(|role| role.role.logs).copied().collect();
@@ -56,6 +62,7 @@ pub(crate) async fn ready(State(admin): State<Admin>) -> Result<&'static str, Ap
         let is_member = group.status.configuration.contains(&metrics.id);
         let has_begun = group.status.last.index > 0 || group.status.leader.is_some();
         is_member && has_begun
+            || awaits_reports
             || led_elsewhere.contains(&group.name)
             || !later.contains(&&*group.name)
     };

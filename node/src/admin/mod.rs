@@ -211,7 +211,9 @@ impl Admin {
 
     async fn cluster_status(&self) -> ClusterStatus {
         match (&self.logs, self.external_logs().await) {
-            (Some(logs), Some(all)) => cluster::status_in_engine(&logs.engine, &all),
+            (Some(logs), Some(all)) => {
+                cluster::status_in_engine(&self.node, &self.monitor, &logs.engine, &all)
+            }
             _ => cluster::status(&self.node, &self.monitor, &self.meta_group).await,
         }
     }

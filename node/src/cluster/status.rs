@@ -10,8 +10,8 @@ use tokio::task::JoinSet;
 use super::member_health::{self, Member};
 use super::monitor::Monitor;
 use super::{
-    ASK_TIMEOUT, GroupReport, LeaderRequest, NO_LEADER, NO_MEMBER, at_leader, conflict, groups,
-    may_fail,
+    ASK_TIMEOUT, DAMAGE_LISTED_MAX, GroupReport, LeaderRequest, NO_LEADER, NO_MEMBER, at_leader,
+    conflict, groups, may_fail,
 };
 
 /// Queries the leaders of all groups concurrently.
@@ -187,8 +187,17 @@ pub(crate) async fn status(
 
 /// Returns the status of a cluster that uses an external log store. Such a cluster has no voters,
 /// so only the owners of logs are listed.
-pub(crate) fn status_in_engine(engine: &str, logs: &[LogStatus]) -> ClusterStatus {
-    let (mut owners, mut troubles) = (BTreeMap::<&str, Vec<String>>::new(), Vec::new());
+pub(crate) fn status_in_engine(
+    node: &NodeHandle,
+    monitor: &Monitor,
+    engine: &str,
+    logs: &[LogStatus],
+) -> ClusterStatus {
+    let mut troubles = monitor.settings_differences();
+    let damage = node.damage().into_iter().take(DAMAGE_LISTED_MAX);
+    troubles.extend(damage.map(|file| format!("this node has a damaged file in {file}")));
+
+    let mut owners = BTreeMap::<&str, Vec<String>>::new();
     for log in logs {
         match &log.status.owner {
             Some(owner) => owners.entry(owner).or_default().push(log.name.clone()),

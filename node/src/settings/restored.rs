@@ -20,8 +20,8 @@ const TIER: &str = "mq.tier";
 pub(super) fn add_defaults(file: &mut Table, data: &Path) -> Result<BTreeSet<String>, ConfigError> {
     let restored = restored_settings(data).map_err(|error| {
         ConfigError(format!(
-            "{}: {error}. Put the settings that `diwan backup --verify` prints into the settings \
-             file, and delete this file",
+            "{0}: {error}. Put the settings that `diwan backup --verify` prints into the settings \
+             file, and delete {0}*",
             data.join(SETTINGS_FILE).display()
         ))
     })?;

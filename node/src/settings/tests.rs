@@ -1,4 +1,5 @@
 use super::*;
+use crate::logging::Format;
 
 fn read(text: &str) -> Result<Settings, String> {
     let arguments = Overrides {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use diwan_archive::Retention;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -67,5 +68,46 @@ impl ClusterView {
         let settings = lock(&self.settings);
         let value_on = |member| settings.get(member)?.get(key)?.parse().ok();
         members.iter().map(value_on).collect()
+    }
+
+    /// Returns the largest limits that this node or a member has reported. Nothing expires before
+    /// the first report.
+    pub(crate) fn archive_retention(&self) -> Retention {
+        let settings = lock(&self.settings);
+        let largest = |key: &str| {
+            let values = settings
+                .values()
+                .filter_map(|node| node.get(key)?.parse().ok());
+            values.max().unwrap_or(u64::MAX)
+        };
+
+        Retention {
+            keep_ms: largest("archive.keep_hours").saturating_mul(3_600_000),
+            entries_max: largest("archive.entries_max"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_archive_keeps_what_any_member_would_keep() {
+        let view = ClusterView::default();
+        assert_eq!(view.archive_retention().keep_ms, u64::MAX);
+
+        let settings = serde_json::json!({
+            "a": { "archive.keep_hours": "10", "archive.entries_max": "9" },
+            "b": { "archive.keep_hours": "2", "archive.entries_max": "100" },
+            "earlier release": {},
+        });
+        view.set_settings(serde_json::from_value(settings).unwrap());
+
+        let expected = Retention {
+            keep_ms: 36_000_000,
+            entries_max: 100,
+        };
+        assert_eq!(view.archive_retention(), expected);
     }
 }

@@ -19,7 +19,6 @@ pub mod read_barrier;
 mod role;
 pub mod secrets;
 pub mod settings;
-pub mod state_file;
 
 pub use cluster::{Cluster, Handler, Reply, RetainedEntries};
 pub use cluster_view::{Availability, ClusterView, SettingsByNode};

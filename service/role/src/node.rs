@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::Router;
 use bytes::Bytes;
-use diwan_archive::{Archive, Retention};
+use diwan_archive::Archive;
 use diwan_auth::Authenticator;
 use diwan_service_host::{Options, Service, Signals, State};
 use tokio::sync::watch;
@@ -25,7 +25,7 @@ const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 /// Access to a node's data directory and archives, for preparing roles before the logs are open.
 pub struct Storage {
     pub data: PathBuf,
-    pub retention: Retention,
+    pub view: Arc<ClusterView>,
     /// The archives that roles have created, by log. Backups include them.
     pub archives: Arc<Mutex<Vec<(String, Archive)>>>,
     pub registry: Arc<LocalRegistry>,
@@ -35,8 +35,12 @@ pub struct Storage {
 impl Storage {
     /// Creates the archive of a log's finished objects.
     pub fn archive(&self, log: &str) -> Result<Archive, RoleError> {
-        let path = self.data.join("archive").join(format!("{log}.redb"));
-        let archive = Archive::new(path, self.retention);
+        let view = self.view.clone();
+        let archive = Archive::with_options(diwan_archive::Options {
+            path: self.data.join("archive").join(format!("{log}.redb")),
+            marker: Some(self.data.join(format!(".archive-{log}.created"))),
+            retention: Box::new(move || view.archive_retention()),
+        });
         let archive = archive.map_err(RoleError::io("cannot start an archive's thread"))?;
         let mut all = self.archives.lock().unwrap_or_else(PoisonError::into_inner);
         all.push((log.to_owned(), archive.clone()));

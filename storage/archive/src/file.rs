@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 
 use redb::{Database, Error};
 
+use crate::Options;
+
 /// The error number of an unreadable sector.
 const EIO: i32 = 5;
 
@@ -17,12 +19,6 @@ const EIO: i32 = 5;
 /// empty if the archive's file was lost.
 pub(crate) fn damaged_path(archive: &Path) -> PathBuf {
     archive.with_added_extension("damaged")
-}
-
-/// Returns the path of an empty file that distinguishes a lost archive from a new one.
-fn marker_path(archive: &Path) -> PathBuf {
-    let name = archive.file_stem().unwrap_or_default();
-    archive.with_file_name(format!(".{}.created", name.display()))
 }
 
 /// Runs a database operation, and turns a panic into an error.
@@ -45,13 +41,14 @@ pub(crate) fn is_damage(error: &Error) -> bool {
 }
 
 /// Opens or creates a database. A damaged one is replaced with an empty one.
-pub(crate) fn open(path: &Path) -> Result<Database, Error> {
+pub(crate) fn open(options: &Options) -> Result<Database, Error> {
+    let path = &options.path;
     if let Some(directory) = path.parent() {
         fs::create_dir_all(directory)?;
     }
 
     let is_stored = path.try_exists()? && fs::metadata(path)?.len() > 0;
-    if !is_stored && marker_path(path).exists() {
+    if !is_stored && options.marker.as_deref().is_some_and(Path::exists) {
         tracing::error!(path = %path.display(), "the archive is missing; continuing with an empty one");
         File::options()
             .create(true)
@@ -68,23 +65,28 @@ pub(crate) fn open(path: &Path) -> Result<Database, Error> {
     };
     let database = match catch_panic(open_verified).flatten() {
         Err(error) if is_damage(&error) => {
-            set_aside(path, &error)?;
+            set_aside(options, &error)?;
             Database::create(path)?
         }
         opened => opened?,
     };
 
-    File::create(marker_path(path))?;
+    if let Some(marker) = &options.marker {
+        File::create(marker)?;
+    }
     Ok(database)
 }
 
 /// Renames a damaged file, so that the next opening creates an empty one.
-pub(crate) fn set_aside(path: &Path, error: &Error) -> io::Result<()> {
+pub(crate) fn set_aside(options: &Options, error: &Error) -> io::Result<()> {
+    let path = &options.path;
     tracing::error!(path = %path.display(), %error, "the archive is corrupt; continuing with an empty one");
     fs::rename(path, damaged_path(path))?;
 
     // If the marker remains, the file is merely reported a second time.
-    let _ = fs::remove_file(marker_path(path));
+    if let Some(marker) = &options.marker {
+        let _ = fs::remove_file(marker);
+    }
     Ok(())
 }
 

@@ -39,6 +39,17 @@ pub struct Retention {
     pub entries_max: u64,
 }
 
+/// Settings of an archive.
+pub struct Options {
+    /// Path of the archive's file.
+    pub path: PathBuf,
+    /// Path of an empty file that distinguishes a lost archive from a new one. It should be in
+    /// another directory.
+    pub marker: Option<PathBuf>,
+    /// Returns the current limits. It is called before each write.
+    pub retention: Box<dyn Fn() -> Retention + Send + Sync>,
+}
+
 /// A finished item to add to the archive.
 pub struct Entry {
     /// Log position at which the item finished.
@@ -112,7 +123,20 @@ impl Archive {
     ///
     /// Fails if the writer thread cannot be spawned.
     pub fn new(path: PathBuf, retention: Retention) -> std::io::Result<Self> {
-        let store = Arc::new(Store::new(path, retention));
+        Self::with_options(Options {
+            path,
+            marker: None,
+            retention: Box::new(move || retention),
+        })
+    }
+
+    /// Creates a handle like [`Archive::new`], with all options.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the writer thread cannot be spawned.
+    pub fn with_options(options: Options) -> std::io::Result<Self> {
+        let store = Arc::new(Store::new(options));
         let counts = Arc::new(Counts::default());
         let (jobs, todo) = mpsc::channel();
         let writer = Writer {

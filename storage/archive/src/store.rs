@@ -10,7 +10,7 @@ use redb::{
 };
 
 use crate::file::{self, catch_panic};
-use crate::{Entry, Retention};
+use crate::{Entry, Options};
 
 /// Position in the log at which an item finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,8 +67,7 @@ const LOOKED_AT_MAX: usize = 100_000;
 const LEAVE_MORE: usize = 1_000;
 
 pub(crate) struct Store {
-    path: PathBuf,
-    retention: Retention,
+    options: Options,
     /// The open database. `None` before first use and after a write error.
     database: RwLock<Option<Database>>,
     /// Finish time of the newest record.
@@ -78,10 +77,9 @@ pub(crate) struct Store {
 type Result<T> = std::result::Result<T, ArchiveError>;
 
 impl Store {
-    pub(crate) fn new(path: PathBuf, retention: Retention) -> Self {
+    pub(crate) fn new(options: Options) -> Self {
         Self {
-            path,
-            retention,
+            options,
             database: RwLock::new(None),
             newest_ms: Mutex::new(0),
         }
@@ -90,7 +88,7 @@ impl Store {
     /// Converts any redb error into an `ArchiveError`.
     fn store_error<T, E: Into<redb::Error>>(&self, result: std::result::Result<T, E>) -> Result<T> {
         result.map_err(|error| ArchiveError::Store {
-            path: self.path.clone(),
+            path: self.options.path.clone(),
             error: Box::new(error.into()),
         })
     }
@@ -111,7 +109,7 @@ impl Store {
         if database.is_some() {
             return Ok(());
         }
-        let opened = self.store_error(file::open(&self.path))?;
+        let opened = self.store_error(file::open(&self.options))?;
         let transaction = self.begin_write(&opened)?;
         let last = {
             let entries = self.store_error(transaction.open_table(ENTRIES))?;
@@ -129,7 +127,7 @@ impl Store {
     }
 
     pub(crate) fn path(&self) -> &Path {
-        &self.path
+        &self.options.path
     }
 
     fn begin_write(&self, database: &Database) -> Result<WriteTransaction> {
@@ -177,7 +175,7 @@ impl Store {
             .database
             .write()
             .unwrap_or_else(PoisonError::into_inner);
-        let Some(database) = slot.as_mut().filter(|_| self.path.exists()) else {
+        let Some(database) = slot.as_mut().filter(|_| self.options.path.exists()) else {
             close(&mut slot);
             return Ok(());
         };
@@ -188,7 +186,7 @@ impl Store {
 
         close(&mut slot);
         if file::is_damage(&error) {
-            self.store_error(file::set_aside(&self.path, &error))
+            self.store_error(file::set_aside(&self.options, &error))
         } else {
             self.store_error(Err(error))
         }
@@ -272,6 +270,7 @@ impl Store {
         if !sync {
             self.store_error(transaction.set_durability(Durability::None))?;
         }
+        let retention = (self.options.retention)();
         let leave_max = batch.len() + LEAVE_MORE;
         let count = {
             let mut entries = self.store_error(transaction.open_table(ENTRIES))?;
@@ -285,14 +284,14 @@ impl Store {
                 self.store_error(ids.insert(entry.id.as_str(), key))?;
             }
             let mut count = self.store_error(entries.len())?;
-            let from_ms = newest_ms.saturating_sub(self.retention.keep_ms);
+            let from_ms = newest_ms.saturating_sub(retention.keep_ms);
             for _ in 0..leave_max {
                 let Some(first) = self.store_error(entries.first())? else {
                     break;
                 };
                 let key = first.0.value();
                 let (ended_ms, id, _) = first.1.value();
-                if ended_ms >= from_ms && count <= self.retention.entries_max {
+                if ended_ms >= from_ms && count <= retention.entries_max {
                     break;
                 }
                 let id = id.to_owned();

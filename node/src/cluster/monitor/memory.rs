@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use diwan_role::{Availability, state_file};
+use diwan_role::Availability;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -75,7 +75,7 @@ impl Memory {
 pub(super) async fn keep_saved(path: PathBuf, mut memory: watch::Receiver<Memory>) {
     while memory.changed().await.is_ok() {
         let content = memory.borrow_and_update().clone();
-        if let Err(error) = state_file::save(&path, &content).await {
+        if let Err(error) = diwan_state_file::save(&path, &content).await {
             tracing::warn!(path = %path.display(), %error, "cannot save the list of members; will retry");
             tokio::time::sleep(RETRY_INTERVAL).await;
             memory.mark_changed();

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use diwan_metrics::Readings;
-use diwan_role::{Availability, state_file};
+use diwan_role::Availability;
 use diwan_runtime::NodeHandle;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -66,6 +66,7 @@ struct State {
 struct Ticker {
     monitor: Monitor,
     settings: SharedSettings,
+    static_members: BTreeSet<String>,
     disk_probe: DiskProbe,
     assessment: Assessment,
     enforcement: Enforcement,
@@ -79,10 +80,11 @@ impl Monitor {
         node: NodeHandle,
         data: &Path,
         settings: SharedSettings,
+        static_members: BTreeSet<String>,
         enforcement: Enforcement,
     ) -> io::Result<Self> {
         let path = data.join("members");
-        let memory: Memory = state_file::load(&path).unwrap_or_default();
+        let memory: Memory = diwan_state_file::load(&path).unwrap_or_default();
         let assessment = Assessment::new(memory.fences.clone());
         let monitor = Self {
             node,
@@ -99,6 +101,7 @@ impl Monitor {
         let mut ticker = Ticker {
             monitor: monitor.clone(),
             settings,
+            static_members,
             disk_probe: DiskProbe::start(data)?,
             assessment,
             enforcement,
@@ -173,6 +176,13 @@ impl Monitor {
             })
             .map(|(name, _)| name.clone())
             .collect()
+    }
+
+    /// Returns whether `node` is this node, or has responded since this node started.
+    pub(crate) fn has_contacted(&self, node: &str) -> bool {
+        let state = self.state();
+        let peer = state.peers.get(node);
+        node == state.own.name || peer.is_some_and(|peer| peer.responded_at.is_some())
     }
 
     /// Requests new reports from the other members.
@@ -312,6 +322,7 @@ impl Ticker {
             epoch,
             logs: logs.collect(),
             settings: self.settings.clone(),
+            static_members: self.static_members.clone(),
             is_disk_full: disks.any(|disk| disk.wal.full),
             ..HealthReport::default()
         })

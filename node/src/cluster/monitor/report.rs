@@ -19,6 +19,8 @@ pub(crate) struct HealthReport {
     pub(crate) superseded_by: Option<Epoch>,
     pub(crate) logs: BTreeMap<String, LogHealth>,
     pub(crate) settings: SharedSettings,
+    /// The configured peers of a node whose logs are in an external store.
+    pub(crate) static_members: BTreeSet<String>,
     /// The nodes that may be running, but have not responded to this node for some time.
     pub(crate) unreachable: BTreeSet<String>,
     pub(crate) is_disk_full: bool,
@@ -79,7 +81,9 @@ impl HealthReport {
     /// Returns the members of all logs except the reporting node.
     pub(crate) fn other_members(&self) -> BTreeSet<String> {
         let members = self.logs.values().flat_map(|log| &log.members);
-        let others = members.filter(|member| **member != self.name);
+        let others = members
+            .chain(&self.static_members)
+            .filter(|member| **member != self.name);
         others.cloned().collect()
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::Router;
 use diwan_auth::{Authenticator, UserStore, Users};
 use diwan_metrics::Readings;
-use diwan_role::{Node, Prepared, Role, RoleError, Running, Storage, Task, state_file};
+use diwan_role::{Node, Prepared, Role, RoleError, Running, Storage, Task};
 
 use super::GROUP;
 use crate::api::Configuration;
@@ -38,14 +38,14 @@ pub(crate) async fn load(node: &Node, configuration: &Configuration) {
 /// Returns an authenticator that uses the users from before the restart until the log is loaded.
 /// Only discovery is served during that time.
 pub(crate) fn with_saved_copy(node: &Node) -> Authenticator {
-    let saved = state_file::load::<Users>(&node.data.join(SAVED_USERS));
+    let saved = diwan_state_file::load::<Users>(&node.data.join(SAVED_USERS));
     node.users.with_fallback(saved.map(Arc::new))
 }
 
 async fn keep_copy_saved(path: PathBuf, store: impl UserStore) {
     loop {
         let users = store.users();
-        if let Err(error) = state_file::save(&path, &*users).await {
+        if let Err(error) = diwan_state_file::save(&path, &*users).await {
             tracing::warn!(path = %path.display(), %error, "cannot save the users; will retry");
             // An outdated copy could admit a deleted user. There may be no copy to remove.
             let _ = std::fs::remove_file(&path);

@@ -1,22 +1,34 @@
-//! Small files in the data directory whose content a node can learn again from the other members.
+//! Small files in the data directory that are replaced as a whole.
 //!
 //! A file has one line with the CRC-32C of the rest, followed by JSON. Only its owner can read it.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Returns the content of a file, or `None` if it is missing or corrupt.
+/// Returns the content of a file.
+///
+/// # Errors
+///
+/// The file is missing, unreadable or corrupt.
+pub fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
+    decode(&fs::read(path)?)
+        .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "the file is corrupt"))
+}
+
+/// Reads a file whose content the node can learn again. Returns `None` if it is missing or corrupt.
+#[must_use]
 pub fn load<T: DeserializeOwned>(path: &Path) -> Option<T> {
-    let content = decode(&fs::read(path).ok()?);
-    if content.is_none() {
-        tracing::warn!(path = %path.display(), "ignoring a corrupt file; the node will write it again");
-    }
-    content
+    let content = read(path).inspect_err(|error| {
+        if error.kind() != ErrorKind::NotFound {
+            tracing::warn!(path = %path.display(), %error, "ignoring a file; the node will write it again");
+        }
+    });
+    content.ok()
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
@@ -27,7 +39,20 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     serde_json::from_str(json).ok()
 }
 
-/// Replaces a file atomically and durably, on a thread for blocking work.
+/// Replaces a file atomically and durably.
+///
+/// # Errors
+///
+/// The file cannot be written.
+pub fn write(path: &Path, content: &impl Serialize) -> io::Result<()> {
+    replace(path, &serde_json::to_string(content)?)
+}
+
+/// Does the same as [`write()`], on a thread for blocking work.
+///
+/// # Errors
+///
+/// The file cannot be written.
 pub async fn save(path: &Path, content: &impl Serialize) -> io::Result<()> {
     let json = serde_json::to_string(content)?;
     let path = path.to_owned();
