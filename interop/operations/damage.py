@@ -20,6 +20,7 @@ REJECTED_DIRECTORY_CODES = {4, 5, 6, 7}
 TELEMETRY_DIRECTORIES = ("metrics", "observe")
 ZIPKIN_PORT = 9411
 BLOCK_BYTES = 4096
+SEGMENT_FILL_MIB = 18
 
 
 class Reaction(enum.Enum):
@@ -74,6 +75,10 @@ def damage_file(kind: FileKind, damage: Callable[[Path, float], None], scenario:
 
     def list_files() -> list[Path]:
         return [path for path in victim.files(*kind.patterns) if _has_data(path)]
+
+    # A new member has no copies of the segments that were already in the object store.
+    if kind is FILE_KINDS["segment"] and not list_files():
+        scenario.large_messages.fill(victim, SEGMENT_FILL_MIB)
 
     expect(Invariant.AVAILABILITY, f"{victim} accepts a span", lambda: _send_span(victim))
     expect(Invariant.AVAILABILITY, f"{victim} has written {kind.patterns}", list_files)

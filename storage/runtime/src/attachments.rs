@@ -10,6 +10,8 @@
 //! - A file ends with the little-endian CRC-32C of the bytes before it.
 //! - A file appears under its name only when it is complete. Names that start with a dot are
 //!   ignored, so they can be used for unfinished files.
+//! - A name that starts with `.tiered-` is a local copy of data in object storage. If it is corrupt,
+//!   the scrub creates an empty file `NAME.corrupt`, and the state machine deletes both.
 //! - Files of the same name are interchangeable between members. A file may be replaced only by a
 //!   smaller one that lacks nothing that the state still needs.
 
@@ -34,6 +36,8 @@ pub(crate) const DIRECTORY: &str = "attached";
 pub(crate) const LIST: &str = "diwan.attachments/";
 /// Prefix of the file name that requests an attachment. Its size, a slash and its name follow it.
 pub(crate) const FILE: &str = "diwan.attachment/";
+/// Extension of the file that marks a local copy as corrupt.
+pub(crate) const CORRUPT: &str = "corrupt";
 /// Maximum number of attachments in one page of the list.
 const PAGE_MAX: usize = 10_000;
 /// The error code with which releases without attachments reject a request for the list.
@@ -72,6 +76,19 @@ pub(crate) fn list(group: &Path) -> io::Result<Sizes> {
         }
     }
     Ok(sizes)
+}
+
+/// Lists the local copies of tiered data in a group's directory.
+pub(crate) fn tiered_copies(group: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(group.join(DIRECTORY))
+        .into_iter()
+        .flatten()
+        .flatten();
+    entries
+        .filter(|entry| entry.file_name().to_string_lossy().starts_with(".tiered-"))
+        .map(|entry| entry.path())
+        .filter(|path| path.extension() != Some(CORRUPT.as_ref()))
+        .collect()
 }
 
 /// Encodes the page of the list that follows the name `after`. Each line is `SIZE/NAME`.

@@ -96,6 +96,16 @@ impl Store {
         self.path("", segment).exists()
     }
 
+    /// Returns whether the scrub has found the local copy of a tiered segment to be corrupt.
+    pub fn has_corrupt_copy(&self, segment: &Segment) -> bool {
+        self.corruption_marker(segment).exists()
+    }
+
+    fn corruption_marker(&self, segment: &Segment) -> PathBuf {
+        self.path(TIERED_PREFIX, segment)
+            .with_added_extension("corrupt")
+    }
+
     /// Runs a lookup in a segment. If the local copy of a tiered segment is corrupt, it is deleted,
     /// and the lookup uses the object.
     pub(super) fn with<T>(
@@ -334,7 +344,8 @@ impl Store {
 
     fn delete_files(&self, segment: &Segment) -> io::Result<()> {
         let delete = |prefix| ignore_missing(fs::remove_file(self.path(prefix, segment)));
-        self.change(key_of(segment), || delete("").and(delete(TIERED_PREFIX)))
+        self.change(key_of(segment), || delete("").and(delete(TIERED_PREFIX)))?;
+        ignore_missing(fs::remove_file(self.corruption_marker(segment)))
     }
 
     /// Deletes all objects of a segment, including those of interrupted uploads.

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use diwan_wal::{OsFile, Reader};
 use rustix::fs::{Advice, fadvise};
 use tokio::sync::oneshot;
 
-use super::checksum::{read_chunks, verify_attachment};
+use super::checksum::{problem_of, read_chunks, verify_attachment};
 use super::damage::{DamageKind, DamageList};
 use super::wal_check::wal_damage;
 use crate::handle::NodeHandle;
@@ -138,7 +138,7 @@ impl NodeHandle {
         let path = shared.directory().path().join("node");
         let expected = shared.directory().identity();
         let stored = match fs::read(&path) {
-            Err(error) if super::checksum::problem_of(&error).is_none() => return,
+            Err(error) if problem_of(&error).is_none() => return,
             stored => stored.unwrap_or_default(),
         };
 
@@ -307,16 +307,30 @@ impl NodeHandle {
         let stored = attachments::list(&group.directory).unwrap_or_default();
         for name in stored.keys().take_while(|_| !self.tasks.is_closed()) {
             let path = attachments::path_of(&group.directory, name);
-            if verify_attachment(&path, |bytes| pacer.pace(bytes)).is_err() {
+            if scrub_file(&path, pacer).is_err() {
                 self.inspect_attachment(&group.name, name);
             }
+        }
 
-            // Old files must not displace the page cache, and the next pass must read the disk.
-            if let Ok(file) = File::open(&path) {
-                let _ = fadvise(&file, 0, None, Advice::DontNeed);
+        for path in attachments::tiered_copies(&group.directory) {
+            if let Err(error) = scrub_file(&path, pacer)
+                && let Some(problem) = problem_of(&error)
+                && path.exists()
+            {
+                tracing::warn!(file = %path.display(), problem, "a local copy is damaged; its object will be used");
+                // After a failure, the next pass marks the file.
+                let _ = File::create(path.with_added_extension(attachments::CORRUPT));
             }
         }
     }
+}
+
+fn scrub_file(path: &Path, pacer: &mut Pacer) -> io::Result<()> {
+    verify_attachment(path, |bytes| pacer.pace(bytes))?;
+
+    // Old files must not displace the page cache, and the next pass must read the disk.
+    let _ = fadvise(File::open(path)?, 0, None, Advice::DontNeed);
+    Ok(())
 }
 
 /// Limits the read rate of the scrub, and counts its bytes.

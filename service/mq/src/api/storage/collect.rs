@@ -216,7 +216,7 @@ impl Pass {
             let is_kept = bytes <= budget;
             budget = budget.saturating_sub(bytes);
             let release = self.in_store(segment, move |store, segment| {
-                if !is_kept {
+                if !is_kept || store.has_corrupt_copy(segment) {
                     store.delete_copy(segment)
                 } else if store.has(segment) {
                     store.keep_as_copy(segment)
