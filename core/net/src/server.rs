@@ -32,7 +32,7 @@ pub struct ServerOptions {
     pub tls: Option<ServerTls>,
     /// Handling of plaintext connections when `tls` is set.
     pub without_tls: WithoutTls,
-    /// Timeout for the TLS handshake, and for the first bytes that identify the protocol.
+    /// Timeout for the TLS handshake.
     pub handshake_timeout: Duration,
     /// Gives each worker its own `SO_REUSEPORT` listener (Linux), so that the kernel spreads
     /// connections by hash. Otherwise one acceptor picks the least loaded worker.

@@ -198,17 +198,8 @@ impl ServerWorker {
                 if let Some(answers) = answers {
                     tokio::task::spawn_local(write_answers(connection.clone(), answers));
                 }
-                let limits = &self.options.limits;
-                // A transferred connection may stay idle for the normal idle timeout. So may a
-                // plaintext client of a port with optional TLS, which has no handshake to send.
-                let within = if was_open || self.options.without_tls == WithoutTls::Serve {
-                    limits.idle_timeout
-                } else {
-                    self.options.handshake_timeout
-                };
                 let session = Box::new(Sniffer {
                     room: self.clone(),
-                    decide_by: connection.now() + within,
                     connection: connection.clone(),
                     session: self.session_of_all(&connection),
                 });
@@ -348,7 +339,6 @@ pub(crate) async fn run(mut driver: Driver, unread: &[u8]) -> CloseReason {
 struct Sniffer {
     room: Rc<ServerWorker>,
     connection: Rc<Connection>,
-    decide_by: Instant,
     session: Option<Box<dyn Session>>,
 }
 
@@ -383,10 +373,9 @@ impl Session for Sniffer {
     fn poll(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<Option<Instant>, CloseReason> {
         match &mut self.session {
             Some(session) => session.poll(cx, now),
-            None if now >= self.decide_by => {
-                Err(CloseReason::SlowFrame(self.room.options.handshake_timeout))
-            }
-            None => Ok(Some(self.decide_by)),
+            // Only the idle timeout applies. SOFARPC and Dubbo connect when an application starts,
+            // and may send nothing until their first heartbeat.
+            None => Ok(None),
         }
     }
 

@@ -199,13 +199,26 @@ async fn a_frame_that_trickles_in_is_cut_off() {
 
 #[tokio::test]
 async fn a_connection_that_says_nothing_is_closed() {
+    let mut options = ServerOptions::default();
+    options.limits.idle_timeout = Duration::from_millis(50);
+    let server = server(options, SessionOptions::default());
+    let mut raw = Raw::connect(server.local_addr()).await;
+    assert_eq!(raw.receive().await, None);
+}
+
+#[tokio::test]
+async fn a_client_may_be_idle_before_its_first_request() {
+    let handshake_timeout = Duration::from_millis(20);
     let options = ServerOptions {
-        handshake_timeout: Duration::from_millis(50),
+        handshake_timeout,
         ..ServerOptions::default()
     };
     let server = server(options, SessionOptions::default());
     let mut raw = Raw::connect(server.local_addr()).await;
-    assert_eq!(raw.receive().await, None);
+
+    tokio::time::sleep(10 * handshake_timeout).await;
+
+    assert!(raw.is_alive().await);
 }
 
 #[tokio::test]
