@@ -70,6 +70,7 @@ impl Progress {
 #[derive(Default)]
 struct LogTracker {
     has_been_member: bool,
+    is_unreachable: bool,
     /// The last time at which this node was not a member. Reports from that time are outdated.
     outside_at: Option<Duration>,
     leader_contact_at: Duration,
@@ -141,7 +142,11 @@ impl Assessment {
     /// Returns whether this node may be the leader of a log.
     pub(super) fn is_electable(&self, own: &HealthReport, log: &str) -> bool {
         let has_other_voters = own.logs.get(log).is_some_and(|log| log.voters.len() > 1);
-        let must_hand_over = own.is_disk_hung && has_other_voters;
+        let is_unreachable = self
+            .trackers
+            .get(log)
+            .is_some_and(|tracker| tracker.is_unreachable);
+        let must_hand_over = (own.is_disk_hung && has_other_voters) || is_unreachable;
         own.superseded_by.is_none() && !self.fences.removed_from.contains(log) && !must_hand_over
     }
 
@@ -170,12 +175,13 @@ impl Assessment {
 
         let is_member = log.members.contains(&own.name);
         tracker.has_been_member |= is_member;
+        tracker.is_unreachable = view.is_unreachable_for_a_majority();
         if !is_member {
             tracker.outside_at = Some(now);
             tracker.leader_contact_at = now;
         } else if view.is_excluded_by_a_leader(tracker.outside_at) {
             removed_from.insert(name.to_owned());
-        } else if log.leader.is_some() && removed_from.remove(name) {
+        } else if view.is_accepted_by_its_leader() && removed_from.remove(name) {
             tracker.outside_at = Some(now);
         }
         let is_removed = removed_from.contains(name) || tracker.has_been_member && !is_member;
@@ -249,6 +255,25 @@ impl LogView<'_> {
             });
             is_recent && is_relevant && excludes
         })
+    }
+
+    /// Entries from before a removal can arrive late, so having a leader does not prove membership.
+    fn is_accepted_by_its_leader(&self) -> bool {
+        self.log.leader.as_ref().is_some_and(|leader| {
+            let report = self.peers.get(leader).and_then(|peer| peer.report.as_ref());
+            let log = report.and_then(|report| report.logs.get(self.name));
+            log.is_none_or(|log| log.members.contains(&self.own.name))
+        })
+    }
+
+    /// Such a node can still replicate over its own connections, but receives no forwarded request.
+    fn is_unreachable_for_a_majority(&self) -> bool {
+        let voters = &self.log.voters;
+        let complaints = voters
+            .iter()
+            .filter_map(|voter| self.peers.get(voter)?.current_report(self.now))
+            .filter(|report| report.unreachable.contains(&self.own.name));
+        2 * complaints.count() > voters.len()
     }
 
     fn may_have_majority_elsewhere(&self) -> bool {

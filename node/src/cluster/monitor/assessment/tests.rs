@@ -161,6 +161,33 @@ fn a_removed_node_stays_fenced_until_it_is_added_again() {
 }
 
 #[test]
+fn late_entries_do_not_end_the_fence_of_a_removed_node() {
+    let mut scenario = Scenario::new();
+    log(&mut scenario.own).leader = None;
+    log(&mut scenario.reachable[0]).members.remove("a");
+    assert_eq!(scenario.availability_after(1), Fenced);
+
+    scenario.own = report("a");
+    assert_eq!(scenario.availability_after(1), Fenced);
+
+    scenario.reachable[0] = report("b");
+    assert_eq!(scenario.availability_after(1), Serving);
+}
+
+#[test]
+fn a_node_that_a_majority_cannot_connect_to_does_not_lead() {
+    let mut scenario = Scenario::new();
+    scenario.reachable[0].unreachable.insert("a".to_owned());
+    assert!(scenario.is_electable());
+
+    scenario.reachable[1].unreachable.insert("a".to_owned());
+    assert!(!scenario.is_electable());
+
+    scenario.reachable[1].unreachable.clear();
+    assert!(scenario.is_electable());
+}
+
+#[test]
 fn a_report_from_before_a_node_joined_does_not_fence_it() {
     let mut scenario = Scenario::new();
     log(&mut scenario.own).members.remove("a");
