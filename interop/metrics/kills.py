@@ -60,7 +60,7 @@ def main() -> None:
                            interval_s=0.001)
             elif kill == 2:
                 # Otherwise the kills could interrupt every block.
-                eventually("the node completes a block", lambda: list(store.rglob("*.block")))
+                eventually("the node completes a block", lambda: any(store.rglob("*.block")))
             time.sleep(chance.uniform(0, 0.01 if kill % 2 else 0.5))
             expect("the errors of the writers", [writer.exception() for writer in writers if writer.done()], [])
             node.kill()
