@@ -85,7 +85,7 @@ fn a_node_that_is_missing_from_one_group_is_not_ready() {
     let root = tempfile::tempdir().unwrap();
     let first = start(queue_node(), root.path());
     let second = start(queue_node().args(["--join"]), root.path());
-    first.wait_for_ready();
+    first.wait_for_groups();
 
     first.wait_for_ok(
         &format!("POST /raft/system/add-peer?peer={}", second.id),
