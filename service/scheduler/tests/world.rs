@@ -38,6 +38,7 @@ impl World {
             ..Schedule::default()
         };
         self.set(Spec {
+            app: "bank".into(),
             schedule,
             misfire,
             ..Spec::default()

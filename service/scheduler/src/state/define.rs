@@ -5,15 +5,10 @@ use std::sync::Arc;
 
 use diwan_service_host::Output;
 
+use super::links::successors;
 use super::start::Start;
 use super::{CommandResult, Job, Reason, Rejection, Run, RunState, Scheduler, Spec};
 use crate::cron::shorten_names;
-
-/// Returns the names of the jobs that a job starts.
-fn successors(spec: &Spec) -> impl Iterator<Item = &String> {
-    let steps = spec.steps.iter().filter_map(|step| step.job.as_ref());
-    spec.children.iter().chain(steps)
-}
 
 impl Scheduler {
     /// Returns whether a job with this definition would start itself, directly or indirectly.
@@ -92,7 +87,9 @@ impl Scheduler {
         job.change_script(spec.script.as_ref(), now_ms);
         job.change_graph(&spec.steps, now_ms);
         job.changed_ms = now_ms;
+        self.links.remove(job);
         job.set_spec(spec, &mut self.templates);
+        self.links.add(job);
         if is_same_schedule {
             // Runs that were decided ahead keep their time and get the new definition.
             let (spec, script_ms) = (job.spec(), job.script_ms());
@@ -111,7 +108,7 @@ impl Scheduler {
         mut spec: Spec,
         output: &mut Output<Self>,
     ) -> CommandResult {
-        while self.job(&name).is_some() {
+        while self.is_name_reserved(&name) {
             name = format!("{name} ({})", self.head.last_job + 1);
         }
         if spec.description == name {
@@ -156,14 +153,21 @@ impl Scheduler {
         Ok(0)
     }
 
-    pub(super) fn remove(&mut self, name: &str) -> CommandResult {
-        let id = self.named(name)?.id;
+    pub(super) fn remove(&mut self, name: &str, output: &mut Output<Self>) -> CommandResult {
+        let job = self.named(name)?.clone();
+        let id = job.id;
+
         self.take_back(id);
         self.jobs.remove(id);
         self.requests.remove_job(id);
         self.past.set(id, Default::default());
         self.head.hidden.remove_job(id);
         self.release_resumable(id, 0);
+
+        self.links.remove(&job);
+        if self.has_version_4() {
+            self.unlink_child(&job, output);
+        }
         Ok(0)
     }
 

@@ -1,5 +1,7 @@
 //! The atomic import of jobs that keep their IDs.
 
+use std::sync::Arc;
+
 use diwan_admin::job::ExecutorGroup;
 use diwan_service_host::Output;
 use serde::{Deserialize, Serialize};
@@ -11,7 +13,7 @@ use super::{CommandResult, Job, Rejection, Scheduler, Spec};
 pub struct Import {
     /// Each group replaces the one of its application.
     pub groups: Vec<ExecutorGroup>,
-    /// Each job replaces the one of its name.
+    /// Each job replaces the one that [`Scheduler::assign_names`] matches it with.
     pub jobs: Vec<ImportedJob>,
     /// Whether an ID that is in use is replaced by another one. Otherwise it is an error.
     pub renumber: bool,
@@ -56,6 +58,12 @@ impl Scheduler {
 
     /// Stores an import. An error leaves a part of it in the state.
     fn store(&mut self, import: &Import, output: &mut Output<Self>) -> CommandResult {
+        let mut import = import.clone();
+        if self.has_version_4() {
+            self.assign_names(&mut import);
+            self.remove_outdated_links(&import);
+        }
+
         let mut renumbered = Vec::new();
         for group in &import.groups {
             match self.head.groups.rival(group) {
@@ -78,6 +86,18 @@ impl Scheduler {
         Ok(import.jobs.len() as u64)
     }
 
+    /// Removes the links that an import no longer has, which could form a cycle with its new ones.
+    fn remove_outdated_links(&mut self, import: &Import) {
+        for new in &import.jobs {
+            if let Some(job) = self.job(&new.name) {
+                let mut spec = Arc::unwrap_or_clone(job.spec());
+                spec.children
+                    .retain(|child| new.spec.children.contains(child));
+                self.define(job.id, spec);
+            }
+        }
+    }
+
     fn store_job(
         &mut self,
         new: &ImportedJob,
@@ -88,6 +108,7 @@ impl Scheduler {
         let current = self.job(name);
         let keeps_running = !new.is_paused && current.is_some_and(|job| !job.is_paused);
         match (current, self.jobs.get(new.id)) {
+            (Some(current), _) if current.rare().source_id == Some(new.id) => {}
             (Some(current), _) if current.id != new.id && !renumber => {
                 return Err(Rejection::Conflict(format!(
                     "job {name:?} has the ID {} in XXL-JOB, but {} here; delete it, or import with --renumber",
@@ -113,10 +134,12 @@ impl Scheduler {
             Some(!keeps_running),
             output,
         )?;
+        let source_id = self.has_version_4().then_some(new.id);
         let job = self.named(name)?;
         let is_new = job.version == 1 && job.runs == 0;
         job.change_rare(|rare| {
             rare.created_ms = new.created_ms;
+            rare.source_id = source_id;
             if is_new {
                 rare.script_ms = new.script_ms;
             }

@@ -142,6 +142,9 @@ pub(super) struct Rare {
     /// Creation time of a job that comes from XXL-JOB or its API, or zero.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) created_ms: u64,
+    /// The ID that an imported job has in XXL-JOB. It is recorded from log version 4 on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) source_id: Option<i32>,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) start: Start,
     /// Recent versions of a workflow's steps, oldest first.
@@ -159,6 +162,7 @@ static NOTHING_RARE: Rare = Rare {
     ran_early_until_ms: 0,
     script_ms: 0,
     created_ms: 0,
+    source_id: None,
     start: Start::NONE,
     graphs: VecDeque::new(),
 };
@@ -298,6 +302,11 @@ impl Job {
     /// Returns the creation time of a job that comes from XXL-JOB or its API.
     pub fn created_ms(&self) -> Option<u64> {
         Some(self.rare().created_ms).filter(|ms| *ms > 0)
+    }
+
+    /// Returns whether the job was imported from XXL-JOB or created through its API.
+    pub fn is_from_xxl_job(&self) -> bool {
+        self.created_ms().is_some() || self.rare().source_id.is_some()
     }
 
     /// Returns the latest due time that has a run, or zero.

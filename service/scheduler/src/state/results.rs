@@ -131,6 +131,9 @@ impl Scheduler {
             return;
         }
         for child in children {
+            if self.is_unlinked(run.job, child) {
+                continue;
+            }
             let Some(job) = self.job(child).filter(|job| job.open < OPEN_MAX) else {
                 let message =
                     format!("child job {child:?} does not exist or has too many unfinished runs");

@@ -15,6 +15,7 @@ use super::executors::Presence;
 use super::firings::Firings;
 use super::job::is_default;
 use super::jobs::Jobs;
+use super::links::Links;
 use super::requests::Requests;
 use super::templates::Templates;
 use super::{
@@ -28,6 +29,10 @@ pub(super) const CLOCK_SINCE: u32 = 2;
 /// request IDs do not depend on the shared history of runs. Each job also keeps a summary of its
 /// archived runs.
 pub(super) const VERSION_3: u32 = 3;
+/// From this version on, jobs from XXL-JOB follow its rules for identity and retries, late results
+/// start retries and reach workflows, and catching up ignores the block strategy. In workflows, a
+/// failure excludes later joins, and conditions apply to each shard.
+const VERSION_4: u32 = 4;
 /// Time by which a run is decided before it is due, in milliseconds.
 pub const AHEAD_MS: u64 = 200;
 /// Delay after which a due time counts as missed, in milliseconds, as in XXL-JOB.
@@ -108,6 +113,7 @@ pub struct Scheduler {
     pub(super) head: Head,
     pub(super) jobs: Jobs,
     pub(super) templates: Templates,
+    pub(super) links: Links,
     // Shared with snapshots that are being written.
     pub(super) runs: Arc<BTreeMap<u64, Arc<Run>>>,
     pub(super) executors: Arc<BTreeMap<Executor, Presence>>,
@@ -127,6 +133,11 @@ impl Scheduler {
     /// Returns whether all nodes can apply the commands that need log version 3.
     pub fn has_version_3(&self) -> bool {
         self.head.version >= VERSION_3
+    }
+
+    /// Returns whether all nodes follow the rules of log version 4.
+    pub fn has_version_4(&self) -> bool {
+        self.head.version >= VERSION_4
     }
 
     /// Returns the summaries of the jobs' archived runs.
@@ -281,7 +292,7 @@ impl Service for Scheduler {
     const WALL_TIME_VERSION: Option<u32> = Some(VERSION_3);
 
     fn version() -> u32 {
-        VERSION_3
+        VERSION_4
     }
 
     fn bytes(command: &Command) -> usize {
@@ -360,7 +371,7 @@ impl Service for Scheduler {
             Command::Begin(run) => self.begin(run, output),
             Command::ChangeStep(change) => self.change_step(*change, output),
             Command::ResumeRun(run) => self.resume_run(run, output),
-            Command::Remove(name) => self.remove(&name),
+            Command::Remove(name) => self.remove(&name, output),
             Command::Pause(name) => self.rest(&name, true, output),
             Command::Resume(name) => self.rest(&name, false, output),
             Command::Trigger {

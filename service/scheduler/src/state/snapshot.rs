@@ -218,5 +218,8 @@ pub(super) fn read(input: &mut dyn Read) -> io::Result<Scheduler> {
         }
     }
     state.jobs.index();
+    for job in state.jobs.pages().iter() {
+        state.links.add(job);
+    }
     Ok(state)
 }

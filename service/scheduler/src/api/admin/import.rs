@@ -1,6 +1,6 @@
 //! The admin API that reads a dump of XXL-JOB and imports its jobs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use diwan_admin::ApiError;
@@ -14,10 +14,12 @@ use diwan_xxl::Database;
 use super::{ADMIN_BODY_BYTES_MAX, check, check_group, next_times, parse_spec, require_upgrade};
 use crate::api::{ChangeError, Jobs, SUBMIT_TIMEOUT, mail};
 use crate::schedule::Schedule;
-use crate::state::{Command, Import, ImportedJob, Scheduler};
+use crate::state::{Command, Import, ImportedJob, Scheduler, Spec};
 
 /// Larger IDs would leave too few for new jobs.
 const ID_MAX: i32 = 2_000_000_000;
+/// Maximum number of jobs that one note names.
+const NOTED_JOBS_MAX: usize = 100;
 
 pub(super) async fn dump(jobs: Jobs, call: Call) -> Reply<DumpedJobs> {
     let DumpQuery { zone } = call.query()?;
@@ -25,7 +27,9 @@ pub(super) async fn dump(jobs: Jobs, call: Call) -> Reply<DumpedJobs> {
         let database = Database::from_dump(&call.body[..]);
         let import =
             database.and_then(|database| database.import(zone.as_deref().unwrap_or("UTC")));
-        let import = import.map_err(|error| ApiError::invalid_field("file", error))?;
+        let mut import = import.map_err(|error| ApiError::invalid_field("file", error))?;
+        assign_names(&jobs.look(Scheduler::clone), &mut import.jobs);
+
         let names = import.jobs.iter().map(|job| &job.name);
         let existing = names.filter(|name| jobs.look(|all| all.job(name).is_some()));
         Ok(Json(DumpedJobs {
@@ -36,6 +40,57 @@ pub(super) async fn dump(jobs: Jobs, call: Call) -> Reply<DumpedJobs> {
     tokio::task::spawn_blocking(read)
         .await
         .map_err(ApiError::internal)?
+}
+
+/// Gives the jobs of a dump the names that an import would give them. Their links then stay correct
+/// if a client imports only some of them.
+fn assign_names(state: &Scheduler, dumped: &mut [api::ImportedJob]) {
+    let mut import = Import::default();
+    for job in dumped.iter() {
+        import.jobs.push(ImportedJob {
+            id: job.id,
+            name: job.name.clone(),
+            created_ms: job.created.unwrap_or_default(),
+            spec: Spec {
+                app: job.spec.app.clone(),
+                description: job.spec.description.clone(),
+                children: job.spec.children.clone(),
+                ..Spec::default()
+            },
+            ..ImportedJob::default()
+        });
+    }
+    state.assign_names(&mut import);
+
+    for (job, named) in dumped.iter_mut().zip(import.jobs) {
+        job.name = named.name;
+        job.spec.description = named.spec.description;
+        job.spec.children = named.spec.children;
+    }
+}
+
+/// Names the jobs from XXL-JOB that an import lacks. They stay, because the import may be partial
+/// or come from another database.
+fn note_absent_jobs(state: &Scheduler, import: &Import, notes: &mut Vec<String>) {
+    let imported = BTreeSet::from_iter(import.jobs.iter().map(|job| &*job.name));
+    let jobs = state.jobs();
+    let mut absent = BTreeMap::<&str, Vec<&str>>::new();
+    for job in jobs.iter() {
+        if job.is_from_xxl_job() && !imported.contains(job.name()) {
+            absent.entry(job.app()).or_default().push(job.name());
+        }
+    }
+
+    for (app, names) in absent {
+        let mut list = names[..names.len().min(NOTED_JOBS_MAX)].join(", ");
+        if names.len() > NOTED_JOBS_MAX {
+            list = format!("{list} and {} more", names.len() - NOTED_JOBS_MAX);
+        }
+        notes.push(format!(
+            "Application {app} keeps jobs that are not in this import: {list}. \
+             Delete those that XXL-JOB no longer has."
+        ));
+    }
 }
 
 pub(super) async fn import(jobs: Jobs, call: Call) -> Reply<JobImportResult> {
@@ -120,6 +175,9 @@ fn plan(
         );
     }
     let before = jobs.look(Scheduler::clone);
+    before.assign_names(&mut import);
+    note_absent_jobs(&before, &import, &mut notes);
+
     let replaced = Vec::from_iter(
         import
             .jobs
@@ -200,4 +258,37 @@ fn convert(
         script_ms: job.script_changed.unwrap_or_default(),
         phase_ms: job.phase.unwrap_or_default(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_import_names_the_jobs_that_it_lacks() {
+        let job = |id, name: &str| ImportedJob {
+            id,
+            name: name.into(),
+            spec: Spec {
+                app: "bank".into(),
+                ..Spec::default()
+            },
+            created_ms: 1_000,
+            is_paused: true,
+            ..ImportedJob::default()
+        };
+        let mut import = Import {
+            jobs: vec![job(1, "interest"), job(2, "old fee")],
+            ..Import::default()
+        };
+        let state = Scheduler::default().preview(&import).unwrap();
+
+        import.jobs = vec![job(1, "daily interest")];
+        state.assign_names(&mut import);
+        let mut notes = Vec::new();
+        note_absent_jobs(&state, &import, &mut notes);
+
+        assert_eq!(notes.len(), 1);
+        assert!(notes[0].contains("import: old fee. "), "{notes:?}");
+    }
 }
