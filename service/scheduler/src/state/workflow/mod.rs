@@ -3,6 +3,7 @@
 //! The run of a workflow holds the states of its steps. A step starts in the same log entry that
 //! finishes its last predecessor, so a change of leader can neither lose nor repeat it.
 
+mod branches;
 mod graph;
 mod operator;
 mod progress;
@@ -117,13 +118,24 @@ impl Scheduler {
                 return;
             }
             for (index, is_selected) in ready {
-                if is_selected {
+                let is_excluded = self.has_version_4() && self.assign_branch(id, index);
+                if is_selected && !is_excluded {
                     self.start_step(id, index, output);
                 } else if let Some(status) = self.step_mut(id, index) {
                     status.state = StepState::NotSelected;
                 }
             }
         }
+    }
+
+    /// Records the branch of a ready step, and returns whether an earlier failure excludes the step.
+    fn assign_branch(&mut self, id: u64, index: usize) -> bool {
+        let Some(progress) = self.run_mut(id).and_then(|run| run.progress.as_mut()) else {
+            return false;
+        };
+
+        progress.states[index].branch = progress.branch_of(index);
+        progress.states[index].branch.is_excluded()
     }
 
     fn start_step(&mut self, id: u64, index: usize, output: &mut Output<Self>) -> Option<()> {
@@ -147,6 +159,10 @@ impl Scheduler {
                 // An approval passes its parameters on as its result.
                 (status.state, status.result) =
                     (StepState::AwaitingApproval, params.unwrap_or_default());
+                status.is_sharded_result = progress
+                    .states
+                    .iter()
+                    .any(|other| other.is_sharded_result && other.result == status.result);
                 let message = format!("step {:?} is waiting for an approval", step.name);
                 self.alarm(workflow, ("APPROVAL", due_ms, Some(id)), &message, output);
             }
@@ -210,6 +226,7 @@ impl Scheduler {
         output: &mut Output<Self>,
     ) {
         let now_ms = self.head.now_ms;
+        let has_version_4 = self.has_version_4();
         let Some(step) = &run.step else { return };
         let Some(status) = self.step_mut(step.run, step.index) else {
             return;
@@ -218,7 +235,7 @@ impl Scheduler {
             status.run = retry;
             return;
         }
-        status.record(run, now_ms);
+        status.record(run, now_ms, has_version_4);
         self.advance(step.run, output);
     }
 }

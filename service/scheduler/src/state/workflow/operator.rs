@@ -108,6 +108,11 @@ impl Scheduler {
                     "has not failed, or a later step has handled its failure",
                 ));
             }
+            StepAction::Skip if progress.steps[index].approval && self.has_version_4() => {
+                return Err(conflict(
+                    "is an approval and cannot be skipped; retry it to request the approval again",
+                ));
+            }
             _ => {}
         }
         if let Some(status) = self.step_mut(run, index) {

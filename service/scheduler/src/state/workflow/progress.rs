@@ -6,6 +6,7 @@ use std::sync::Arc;
 use diwan_admin::job::{StepCondition, StepState, WorkflowStep};
 use serde::{Deserialize, Serialize};
 
+use super::branches::Branch;
 use super::graph::positions;
 use super::template::{self, DUE, INPUT, Part};
 use crate::state::job::is_default;
@@ -58,15 +59,21 @@ pub struct StepProgress {
     /// The state in which the step ends because of a shard that has not succeeded.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) failure: Option<StepState>,
+    /// Whether `result` is a JSON array with the results of several shards.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_sharded_result: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) branch: Branch,
 }
 
 impl StepProgress {
     pub(super) fn finish(&mut self, state: StepState, result: String, now_ms: u64) {
         (self.state, self.result, self.ended_ms) = (state, result, Some(now_ms));
+        self.is_sharded_result = false;
     }
 
     /// Records the last attempt of a shard, and finishes the step after its last shard.
-    pub(super) fn record(&mut self, run: &Run, now_ms: u64) {
+    pub(super) fn record(&mut self, run: &Run, now_ms: u64, has_version_4: bool) {
         let message = run
             .outcome
             .as_ref()
@@ -89,11 +96,13 @@ impl StepProgress {
             return;
         }
         let mut results = Vec::from_iter(std::mem::take(&mut self.shard_results).into_values());
+        let is_sharded_result = has_version_4 && results.len() > 1;
         let result = match results.len() {
             1 => results.swap_remove(0),
             _ => serde_json::to_string(&results).unwrap_or_default(),
         };
         self.finish(StepState::Succeeded, result, now_ms);
+        self.is_sharded_result = is_sharded_result;
     }
 
     fn has_passed(&self) -> bool {
@@ -106,16 +115,19 @@ impl StepProgress {
         } else {
             self.has_passed()
         };
+
+        let results: Vec<String> = if self.is_sharded_result {
+            serde_json::from_str(&self.result).unwrap_or_default()
+        } else {
+            vec![self.result.clone()]
+        };
+        let all_equal = |text: &String| results.iter().all(|result| result == text);
+        let any_contains = |text: &String| results.iter().any(|result| result.contains(text));
+
         has_state
-            && when.equals.as_ref().is_none_or(|text| self.result == *text)
-            && when
-                .not_equals
-                .as_ref()
-                .is_none_or(|text| self.result != *text)
-            && when
-                .contains
-                .as_ref()
-                .is_none_or(|text| self.result.contains(text))
+            && when.equals.as_ref().is_none_or(all_equal)
+            && !when.not_equals.as_ref().is_some_and(all_equal)
+            && when.contains.as_ref().is_none_or(any_contains)
     }
 }
 
