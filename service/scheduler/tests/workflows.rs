@@ -202,7 +202,6 @@ fn a_condition_handles_a_failure_but_never_a_lost_result() {
             outcome: Outcome::new(500, String::new()),
         })
         .unwrap();
-    flow.world.succeed(flow.run + 1);
     assert_eq!(
         (flow.states(), flow.own().state),
         (vec![Unknown, Waiting, Waiting], RunState::Failed)

@@ -12,6 +12,12 @@ use crate::{Database, ImportError, Row, Table};
 /// A job's name has at most 255 bytes, and a duplicate needs space for its ID.
 const NAME_BYTES_MAX: usize = 240;
 
+/// The delay before a retry. XXL-JOB searches for failed runs at this interval.
+///
+/// Source (2.5.0):
+/// xuxueli/xxl-job:xxl-job-admin/src/main/java/com/xxl/job/admin/core/thread/JobFailMonitorHelper.java
+pub const RETRY_DELAY_MS: u64 = 10_000;
+
 /// Derives a job's name from its `jobDesc`. Returns `None` if that cannot be part of a URL's path.
 pub fn job_name(description: &str) -> Option<String> {
     let name = description.replace(char::is_control, " ");
@@ -272,6 +278,7 @@ impl Conversion<'_> {
             block: row.keyword("executor_block_strategy")?,
             timeout_ms: row.number("executor_timeout")?.saturating_mul(1_000),
             retries: u32::try_from(row.number("executor_fail_retry_count")?).unwrap_or(u32::MAX),
+            retry_ms: RETRY_DELAY_MS,
             alarm_emails: split_list(row.text("alarm_email")),
             script,
             description: if description == name { "" } else { description }.to_owned(),
@@ -387,6 +394,7 @@ mod tests {
             interest.spec.schedule.cron.as_deref(),
             Some("0 0 2 * * ? *")
         );
+        assert_eq!(interest.spec.retry_ms, 10_000);
         assert_eq!(interest.spec.children, ["Interest (8)"]);
         assert_eq!(interest.spec.alarm_emails, ["a@x.test", "b@x.test"]);
         assert_eq!(

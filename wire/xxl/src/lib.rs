@@ -12,5 +12,5 @@ mod statements;
 mod syntax;
 mod tokens;
 
-pub use convert::{cron_fields, job_name, split_list};
+pub use convert::{RETRY_DELAY_MS, cron_fields, job_name, split_list};
 pub use database::{Database, ImportError, Row, Table};

@@ -167,6 +167,11 @@ impl Scheduler {
         self.head.now_ms = now_ms;
         self.head.leads_since_ms = now_ms;
         self.head.taken_back.retain(|_, run| run.due_ms <= now_ms);
+        for (deadline_ms, run) in std::mem::take(&mut self.head.lost) {
+            self.head
+                .lost
+                .insert((deadline_ms.saturating_sub(step_ms), run));
+        }
         for presence in Arc::make_mut(&mut self.executors).values_mut() {
             presence.seen_ms = presence.seen_ms.min(now_ms);
         }

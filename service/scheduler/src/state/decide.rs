@@ -286,6 +286,7 @@ impl Scheduler {
                 addresses: new.addresses.clone(),
                 step: new.step.clone(),
                 progress: None,
+                retry: None,
             };
             let run = Arc::new(run);
             first = first.or(Some(run.id));

@@ -7,33 +7,17 @@ use diwan_service_host::{Ended, Output};
 
 use super::decide::NewRun;
 use super::{
-    AHEAD_MS, CommandResult, ENDED_KEPT, OPEN_MAX, OnUnknown, Outcome, Rejection, Run, RunState,
-    Scheduler, Spec,
+    CommandResult, ENDED_KEPT, OPEN_MAX, Outcome, Rejection, Run, RunState, Scheduler, Spec,
 };
 
-/// Returns whether a run that ended in `state` is retried.
-fn is_repeated(spec: &Spec, state: RunState, run: &Run) -> bool {
-    let retries = run
-        .step
-        .as_ref()
-        .and_then(|step| step.retries)
-        .unwrap_or(spec.retries);
-    match state {
-        RunState::Failed => run.attempt <= retries,
-        RunState::Unknown => spec.on_unknown == OnUnknown::Retry && run.attempt <= retries.max(1),
-        _ => false,
-    }
-}
-
 impl Scheduler {
-    /// Ends a run, and starts its retry, its child jobs or an alarm as needed.
-    pub(super) fn end(
+    /// Stores the result of a run. Returns the run and the definition with which it ran.
+    pub(super) fn record_end(
         &mut self,
         id: u64,
         state: RunState,
         outcome: Outcome,
-        output: &mut Output<Self>,
-    ) -> CommandResult {
+    ) -> Result<(Arc<Run>, Arc<Spec>), Rejection> {
         let now_ms = self.head.now_ms;
         let run = self.run_mut(id).ok_or(Rejection::NoRun(id))?;
         let was = run.state;
@@ -51,7 +35,7 @@ impl Scheduler {
         };
         let spec = spec.unwrap_or_default();
         let run = self.run(id).ok_or(Rejection::NoRun(id))?.clone();
-        let message = run.outcome.as_ref().map_or("", |outcome| &outcome.message);
+
         let totals = &mut self.head.totals;
         *match state {
             RunState::Succeeded => &mut totals.succeeded,
@@ -65,6 +49,8 @@ impl Scheduler {
         } else {
             if is_resumable {
                 self.keep_resumable(run.job, id);
+            } else if state == RunState::Unknown && self.has_version_4() {
+                self.await_late_result(&run);
             } else {
                 self.head.ended.push_back(id);
             }
@@ -72,50 +58,51 @@ impl Scheduler {
                 job.open -= 1;
             }
         }
-        // A run that was marked as lost has already been considered for a retry.
-        let has_next = was != RunState::Unknown && is_repeated(&spec, state, &run);
-        let mut retry = None;
-        if has_next {
-            let retry_ms = run
-                .step
-                .as_ref()
-                .and_then(|step| step.retry_ms)
-                .unwrap_or(spec.retry_ms);
-            // The due time is in the future if the clock has been set back since the first attempt.
-            let due_ms = if run.due_ms > now_ms + AHEAD_MS {
-                now_ms
-            } else {
-                run.due_ms
-            };
-            let again = NewRun {
-                due_ms,
-                // Do not send the retry before the due time. A result can arrive early from an
-                // executor that was never sent the run.
-                send_at_ms: now_ms.saturating_add(retry_ms).max(due_ms),
-                attempt: run.attempt + 1,
-                shard: Some((run.shard, run.shards)),
-                params: run.params.clone(),
-                request_id: None,
-                firing: run.firing,
-                addresses: run.addresses.clone(),
-                step: run.step.clone(),
-                was_undelivered: run.executor.is_none(),
-            };
-            retry = self.fire(run.job, &again, output);
-        }
+        Ok((run, spec))
+    }
+
+    /// Ends a run, and starts its retry, its child jobs or an alarm as needed.
+    pub(super) fn end(
+        &mut self,
+        id: u64,
+        state: RunState,
+        outcome: Outcome,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        let is_late = self
+            .run(id)
+            .is_some_and(|run| run.state == RunState::Unknown);
+        let (run, spec) = self.record_end(id, state, outcome)?;
+
+        let was_retried = is_late && self.is_retried(&run, &spec, RunState::Unknown);
+        let may_retry =
+            !is_late || self.has_version_4() && !was_retried && self.accepts_late_retry(&run);
+        let has_next = may_retry && self.is_retried(&run, &spec, state);
+        let retry = if has_next {
+            self.start_retry(&run, &spec, output)
+        } else {
+            None
+        };
+        let replaces_retry = state == RunState::Succeeded && self.cancel_retry(&run);
+
+        let message = run.outcome.as_ref().map_or("", |outcome| &outcome.message);
         match state {
             RunState::Succeeded => self.follow(&run, &spec.children, output),
             RunState::Unknown => {
                 self.alarm(run.job, ("UNKNOWN", run.due_ms, Some(id)), message, output);
             }
-            RunState::Failed if !has_next => {
+            RunState::Failed if !has_next && run.retry.is_none() => {
                 self.alarm(run.job, ("FAILED", run.due_ms, Some(id)), message, output);
             }
             _ => {}
         }
-        if was != RunState::Unknown {
+
+        if !is_late || replaces_retry {
             self.step_run_ended(&run, retry, output);
+        } else if state == RunState::Succeeded || !was_retried {
+            self.step_run_ended_late(&run, retry, output);
         }
+
         self.decide(run.job, output);
         self.forget(output);
         Ok(id)

@@ -84,6 +84,9 @@ pub struct Run {
     /// The steps of a workflow's run, once it has started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<Box<Progress>>,
+    /// The attempt that was started because this run's result was lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) retry: Option<u64>,
 }
 
 impl Run {

@@ -105,6 +105,9 @@ pub(super) struct Head {
     /// The failed runs of workflows that stay in memory, as pairs of job ID and run ID.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) resumable: BTreeSet<(i32, u64)>,
+    /// The lost runs that stay in memory for a late result, as pairs of deadline and run ID.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) lost: BTreeSet<(u64, u64)>,
 }
 
 /// All jobs, runs and executors.
@@ -241,7 +244,7 @@ impl Scheduler {
 
     /// Returns the number of unfinished runs.
     pub fn open(&self) -> usize {
-        self.runs.len() - self.head.ended.len() - self.head.resumable.len()
+        self.runs.len() - self.head.ended.len() - self.head.resumable.len() - self.head.lost.len()
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -490,6 +493,7 @@ impl Service for Scheduler {
             }
             Command::Tick => {
                 self.forget_silent(output);
+                self.expire_lost_runs(output);
                 Ok(0)
             }
             Command::Time { .. } => Ok(0),
@@ -519,7 +523,8 @@ impl Service for Scheduler {
         let decide_ms = next_due.map(|(due_ms, _)| due_ms.saturating_sub(AHEAD_MS));
         let executors = self.executors.values();
         let silent_ms = executors.map(|presence| self.silent_at_ms(presence));
-        let due_ms = decide_ms.into_iter().chain(silent_ms).min();
+        let lost_ms = self.head.lost.first().map(|(deadline_ms, _)| *deadline_ms);
+        let due_ms = decide_ms.into_iter().chain(silent_ms).chain(lost_ms).min();
         due_ms.map(|due_ms| self.head.ahead_ms.log_time(due_ms))
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use diwan_admin::ApiError;
 use diwan_admin::job::Trigger;
-use diwan_xxl::{cron_fields, job_name, split_list};
+use diwan_xxl::{RETRY_DELAY_MS, cron_fields, job_name, split_list};
 use serde_json::{Value, json};
 
 use super::form::parse;
@@ -256,6 +256,7 @@ pub(super) async fn add(call: &Call) -> Result<Value, ApiError> {
             call,
             Spec {
                 script,
+                retry_ms: RETRY_DELAY_MS,
                 ..Spec::default()
             },
         )

@@ -5,6 +5,7 @@
 
 mod branches;
 mod graph;
+mod late_results;
 mod operator;
 mod progress;
 mod template;
@@ -148,6 +149,8 @@ impl Scheduler {
         );
         let mut status = progress.states[index].clone();
         status.starts += 1;
+        status.lost_shards.clear();
+        status.first_error = None;
         (status.started_ms, status.ended_ms, status.result) = (Some(now_ms), None, String::new());
         let job = step
             .job

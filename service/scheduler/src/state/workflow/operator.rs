@@ -56,7 +56,7 @@ impl Scheduler {
     }
 
     /// Returns the progress of a run that operators can change.
-    fn changeable(&self, id: u64) -> Result<&Progress, Rejection> {
+    pub(super) fn changeable(&self, id: u64) -> Result<&Progress, Rejection> {
         let run = self
             .run(id)
             .filter(|run| run.state.is_open() || self.is_resumable(run.job, id));
@@ -68,7 +68,7 @@ impl Scheduler {
     }
 
     /// Marks a failed or killed run as running again, and continues it.
-    fn reopen(&mut self, id: u64, output: &mut Output<Self>) -> CommandResult {
+    pub(super) fn reopen(&mut self, id: u64, output: &mut Output<Self>) -> CommandResult {
         if let Some(run) = self.run_mut(id).filter(|run| !run.state.is_open()) {
             (run.state, run.outcome, run.ended_ms) = (RunState::Running, None, None);
             let job = run.job;

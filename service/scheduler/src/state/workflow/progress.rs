@@ -1,6 +1,6 @@
 //! The states of the steps in one run of a workflow, and the rules that select the next steps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use diwan_admin::job::{StepCondition, StepState, WorkflowStep};
@@ -59,6 +59,12 @@ pub struct StepProgress {
     /// The state in which the step ends because of a shard that has not succeeded.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) failure: Option<StepState>,
+    /// The shards of this start whose last attempt has lost its result.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) lost_shards: BTreeSet<u32>,
+    /// The message of the first shard that has failed in this start.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) first_error: Option<String>,
     /// Whether `result` is a JSON array with the results of several shards.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) is_sharded_result: bool,
@@ -79,6 +85,14 @@ impl StepProgress {
             .as_ref()
             .map(|outcome| outcome.message.clone())
             .unwrap_or_default();
+        if has_version_4 {
+            match run.state {
+                RunState::Succeeded => {}
+                RunState::Unknown => _ = self.lost_shards.insert(run.shard),
+                _ => _ = self.first_error.get_or_insert_with(|| message.clone()),
+            }
+        }
+
         match run.state {
             RunState::Succeeded => _ = self.shard_results.insert(run.shard, message),
             RunState::Unknown => (self.failure, self.result) = (Some(StepState::Unknown), message),
