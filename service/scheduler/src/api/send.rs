@@ -181,18 +181,27 @@ impl Sender {
             }
             let mut pause = PAUSE;
             for address in self.addresses(trigger) {
-                let overlap = {
+                let (overlap, must_wait) = {
                     let all = self.host.state().lock();
                     all.run(run).filter(|run| run.state == RunState::Decided)?;
-                    all.overlap(&trigger.run, &address)
+                    (
+                        all.overlap(&trigger.run, &address),
+                        all.waits_for_catch_up(&trigger.run),
+                    )
                 };
                 let block = match overlap {
                     Some(Overlap::OtherShard) => Block::SerialExecution,
+                    _ if must_wait => Block::SerialExecution,
                     _ => trigger.spec.block,
+                };
+                let route = match trigger.spec.route {
+                    Route::Busyover if must_wait => Route::Failover,
+                    route => route,
                 };
                 match offer(
                     &self.caller.executor(app, &address),
                     trigger,
+                    route,
                     block,
                     overlap,
                 )
@@ -256,12 +265,13 @@ impl Sender {
 async fn offer(
     executor: &Callee<'_>,
     trigger: &Trigger,
+    route: Route,
     block: Block,
     overlap: Option<Overlap>,
 ) -> Offer {
     // These calls are boxed, so that the future of an ordinary run stays small.
     let is_busy = || Box::pin(executor.is_busy(trigger.run.job));
-    let is_fit = match trigger.spec.route {
+    let is_fit = match route {
         Route::Failover => Box::pin(executor.is_alive()).await,
         Route::Busyover => is_busy().await == Ok(false),
         _ => true,

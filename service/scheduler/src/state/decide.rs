@@ -33,6 +33,7 @@ pub(super) struct NewRun {
     pub(super) step: Option<Box<StepOfRun>>,
     /// Whether the previous attempt of this shard has reached no executor.
     pub(super) was_undelivered: bool,
+    pub(super) is_catch_up: bool,
 }
 
 impl NewRun {
@@ -48,6 +49,7 @@ impl NewRun {
             addresses: Vec::new(),
             step: None,
             was_undelivered: false,
+            is_catch_up: false,
         }
     }
 }
@@ -120,8 +122,14 @@ impl Scheduler {
             );
             job.decided_until_ms = due_ms;
             late = late.or(is_late.then_some(due_ms));
+            let is_catch_up = due_ms <= job.rare().start.catch_up_until_ms
+                || late.is_some() && job.template.misfire == Misfire::FireAll;
             if !self.is_decided(id, due_ms, output) {
-                self.fire(id, &NewRun::due(due_ms), output);
+                let new = NewRun {
+                    is_catch_up: is_catch_up && self.has_version_4(),
+                    ..NewRun::due(due_ms)
+                };
+                self.fire(id, &new, output);
             }
         }
         if let Some(due_ms) = late {
@@ -287,6 +295,7 @@ impl Scheduler {
                 step: new.step.clone(),
                 progress: None,
                 retry: None,
+                is_catch_up: new.is_catch_up,
             };
             let run = Arc::new(run);
             first = first.or(Some(run.id));

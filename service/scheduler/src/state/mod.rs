@@ -1,6 +1,7 @@
 //! The replicated state machine of jobs, runs and executors.
 
 mod alarm;
+mod catch_up;
 mod clock;
 mod command;
 mod decide;

@@ -103,6 +103,9 @@ impl Scheduler {
             self.step_run_ended_late(&run, retry, output);
         }
 
+        if !spec.steps.is_empty() && self.has_version_4() {
+            self.wake_waiting_workflow(run.job, output);
+        }
         self.decide(run.job, output);
         self.forget(output);
         Ok(id)
@@ -131,6 +134,7 @@ impl Scheduler {
             // The request ID prevents a duplicate result from triggering the child twice.
             let new = NewRun {
                 request_id: Some(format!("after {} at {}", run.name, run.due_ms)),
+                is_catch_up: run.is_catch_up,
                 ..NewRun::due(self.head.now_ms)
             };
             let is_same = |run: &Arc<Run>| run.request_id == new.request_id;

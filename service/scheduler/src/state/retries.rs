@@ -58,6 +58,7 @@ impl Scheduler {
             addresses: run.addresses.clone(),
             step: run.step.clone(),
             was_undelivered: run.executor.is_none(),
+            is_catch_up: run.is_catch_up,
         };
         let retry = self.fire(run.job, &attempt, output);
 

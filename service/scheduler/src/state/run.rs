@@ -5,6 +5,7 @@ use std::sync::Arc;
 pub use diwan_admin::job::RunState;
 use serde::{Deserialize, Serialize};
 
+use super::job::is_default;
 use super::{Progress, Spec, StepOfRun};
 
 /// Result of a run.
@@ -87,6 +88,9 @@ pub struct Run {
     /// The attempt that was started because this run's result was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) retry: Option<u64>,
+    /// Whether the run makes up for a past due time, or was started by a run that does.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_catch_up: bool,
 }
 
 impl Run {

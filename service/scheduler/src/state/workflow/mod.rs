@@ -74,6 +74,10 @@ impl Scheduler {
                 .open_runs_of(run.job, |other| other.state == RunState::Running)
                 .first()
         {
+            if self.waits_for_catch_up(run) {
+                return Ok(id);
+            }
+
             let message = format!("run {other} was still running");
             return self.end(
                 id,
@@ -180,6 +184,7 @@ impl Scheduler {
                         retries: step.retries,
                         retry_ms: step.retry_ms,
                     })),
+                    is_catch_up: run.is_catch_up,
                     ..NewRun::due(now_ms)
                 };
                 self.fire_step(job.id, new, &mut status, output);
