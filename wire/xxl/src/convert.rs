@@ -229,6 +229,13 @@ impl Conversion<'_> {
             ("NONE", _) => {}
             ("" | "CRON", _) if value.is_empty() => {}
             ("" | "CRON", _) => {
+                let day = value.split_ascii_whitespace().nth(3).unwrap_or_default();
+                if day.contains(['W', 'w']) {
+                    self.note(format!(
+                        "Job {id}: the day {day} of its cron expression can have other due times \
+                         than in XXL-JOB. Check them with `diwan job next`."
+                    ));
+                }
                 schedule.cron = Some(cron_fields(value));
                 schedule.zone = Some(self.zone_name.to_owned());
             }
@@ -422,6 +429,23 @@ mod tests {
                 "The history of runs is left out (xxl_job_log).",
             ]
         );
+    }
+
+    #[test]
+    fn a_job_that_runs_on_the_nearest_weekday_is_named() {
+        for (days, is_named) in [
+            ("1W,15W * ?", true),
+            ("31w * ?", true),
+            ("LW * ?", true),
+            ("? * WED", false),
+        ] {
+            let dump = format!(
+                "INSERT INTO xxl_job_group (id, app_name) VALUES (1, 'a');
+                 INSERT INTO xxl_job_info (job_group, job_cron) VALUES (1, '0 0 2 {days}');"
+            );
+            let notes = import(&dump).unwrap().notes.concat();
+            assert_eq!(notes.starts_with("Job 1: the day"), is_named, "{days}");
+        }
     }
 
     #[test]
