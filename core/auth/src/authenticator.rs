@@ -123,6 +123,18 @@ impl Authenticator {
         }
     }
 
+    /// Exchanges the token of [`Self::log_in`] for one that does not expire and is valid only for
+    /// the API `scope`. Nodes of release cb9f411f and earlier reject it.
+    ///
+    /// # Errors
+    /// The token is not valid.
+    pub fn scoped_token(&self, token: &str, scope: &str) -> Result<String, AuthError> {
+        let users = self.current_users()?;
+        let now = unix_seconds();
+        let holder = token::verify(&users, token, now)?;
+        Ok(token::issue_scoped(&users, &holder, scope, now))
+    }
+
     /// Returns a token for a user whom an identity provider has authenticated.
     ///
     /// # Errors
@@ -156,14 +168,26 @@ impl Authenticator {
     /// # Errors
     /// The cluster has no leader, or not all nodes are upgraded. The token may still be valid.
     pub async fn log_out(&self, token: &str) -> Result<(), StoreError> {
+        self.revoke(token, None).await
+    }
+
+    /// Revokes an ordinary token, or a token of `scope`.
+    ///
+    /// # Errors
+    /// See [`Self::log_out`].
+    pub async fn log_out_scoped(&self, token: &str, scope: &str) -> Result<(), StoreError> {
+        self.revoke(token, Some(scope)).await
+    }
+
+    async fn revoke(&self, token: &str, scope: Option<&str>) -> Result<(), StoreError> {
         let store = self
             .attached()
             .map_err(|error| StoreError(error.to_string()))?;
-        let Ok(claims) = token::verify(&store.users(), token, unix_seconds()) else {
+        let Ok(claims) = token::verify_in(&store.users(), token, scope, unix_seconds()) else {
             return Ok(());
         };
         let logout = UserChange::Logout {
-            name: claims.name,
+            name: claims.revocation_key,
             token_id: claims.id,
             expires: claims.expires,
         };
@@ -176,6 +200,19 @@ impl Authenticator {
     /// The token is not valid. The failure is counted.
     pub fn authenticate(&self, token: &str) -> Result<Principal, AuthError> {
         self.holder(token).map_err(AuthError::counted)
+    }
+
+    /// Returns the holder of an ordinary token, or of a token of `scope`.
+    ///
+    /// # Errors
+    /// The token is not valid. The failure is counted.
+    pub fn authenticate_scoped(&self, token: &str, scope: &str) -> Result<Principal, AuthError> {
+        // The cache is bypassed, because other APIs accept every token in it.
+        let claims = self
+            .current_users()
+            .and_then(|users| token::verify_in(&users, token, Some(scope), unix_seconds()))
+            .map_err(AuthError::counted)?;
+        Ok(Principal::user(&claims.name, claims.user))
     }
 
     fn holder(&self, token: &str) -> Result<Principal, AuthError> {

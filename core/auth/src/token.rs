@@ -4,6 +4,9 @@
 //! name, a nonce, and the role of a user from an identity provider. Release 4bc2629 reads and writes
 //! only the first two. The signature is the HMAC-SHA256 of the claims and the user's password hash,
 //! so a new password invalidates all tokens of the user.
+//!
+//! A scoped token does not expire, and is valid for one API only. Its signature also covers the
+//! name of that API.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -13,6 +16,8 @@ use crate::{AuthError, Role, User, Users, random_bytes};
 
 /// The lifetime of a token. It equals Nacos' default, and Nacos' clients renew a token earlier.
 pub const TOKEN_SECONDS: u64 = 18_000;
+/// A scoped token has a nominal expiry time, because revocations are ordered by it.
+const SCOPED_TOKEN_SECONDS: u64 = 100 * 365 * 86_400;
 /// Longer tokens are rejected without being decoded.
 pub(crate) const TOKEN_BYTES_MAX: usize = 1_024;
 
@@ -25,6 +30,9 @@ pub(crate) struct Claims {
     pub(crate) expires: u64,
     /// Identifies the token in the log, and cannot be used in its place.
     pub(crate) id: String,
+    /// The name under which a logout is recorded. Each scope has its own, because a full set of
+    /// revocations invalidates all tokens that expire earlier.
+    pub(crate) revocation_key: String,
 }
 
 /// Issues a token for a user of the store whose password has the hash `password`.
@@ -42,6 +50,21 @@ pub(crate) fn issue_external(users: &Users, name: &str, role: Role, now: u64) ->
     let expires = now + TOKEN_SECONDS;
     let claims = format!("{expires}\n{name}\n{}\n{}", nonce(), role.name());
     sign(users, &claims, "")
+}
+
+/// Issues a scoped token for the holder of another token.
+pub(crate) fn issue_scoped(users: &Users, holder: &Claims, scope: &str, now: u64) -> String {
+    let expires = now + SCOPED_TOKEN_SECONDS;
+    let claims = format!("{expires}\n{}\n{}", holder.name, nonce());
+    sign(
+        users,
+        &claims,
+        &with_scope(&holder.user.password, Some(scope)),
+    )
+}
+
+fn with_scope(text: &str, scope: Option<&str>) -> String {
+    scope.map_or_else(|| text.to_owned(), |scope| format!("{text}\n{scope}"))
 }
 
 fn nonce() -> String {
@@ -63,20 +86,32 @@ fn sign(users: &Users, claims: &str, password: &str) -> String {
 
 /// Verifies a token at the time `now`, in seconds since 1970.
 pub(crate) fn verify(users: &Users, token: &str, now: u64) -> Result<Claims, AuthError> {
+    verify_in(users, token, None, now)
+}
+
+/// Verifies an ordinary token, or a token of `scope`.
+pub(crate) fn verify_in(
+    users: &Users,
+    token: &str,
+    scope: Option<&str>,
+    now: u64,
+) -> Result<Claims, AuthError> {
     if token.len() > TOKEN_BYTES_MAX {
         return Err(AuthError::OversizedToken);
     }
-    let claims = signed_claims(users, token).ok_or(AuthError::InvalidToken)?;
+    let claims = signed_claims(users, token, None)
+        .or_else(|| signed_claims(users, token, Some(scope?)))
+        .ok_or(AuthError::InvalidToken)?;
     if claims.expires <= now {
         return Err(AuthError::ExpiredToken);
     }
-    if users.is_revoked(&claims.name, &claims.id, claims.expires) {
+    if users.is_revoked(&claims.revocation_key, &claims.id, claims.expires) {
         return Err(AuthError::RevokedToken);
     }
     Ok(claims)
 }
 
-fn signed_claims(users: &Users, token: &str) -> Option<Claims> {
+fn signed_claims(users: &Users, token: &str, scope: Option<&str>) -> Option<Claims> {
     // Reject all tokens while the secret is empty, because any client could forge a signature.
     if users.secret.is_empty() {
         return None;
@@ -96,13 +131,14 @@ fn signed_claims(users: &Users, token: &str) -> Option<Claims> {
         }
         _ => return None,
     };
-    let signed = format!("{claims}\n{}", user.password);
+    let signed = format!("{claims}\n{}", with_scope(&user.password, scope));
     hmac::verify(&key(users), signed.as_bytes(), &signature).ok()?;
     Some(Claims {
         name: name.to_owned(),
         user,
         expires: expires.parse().ok()?,
         id: URL_SAFE_NO_PAD.encode(&signature[..12]),
+        revocation_key: with_scope(name, scope),
     })
 }
 
@@ -183,6 +219,45 @@ mod tests {
         ] {
             assert_eq!(verify(&ours, &token, now).err(), expected, "{token}");
         }
+    }
+
+    #[test]
+    fn a_scoped_token_lasts_until_a_logout_or_a_new_password() {
+        const YEAR: u64 = 365 * 86_400;
+        let mut users = users("ours");
+        let ordinary = issue(&users, "ann", "hash", 0);
+        let mut holder = verify_in(&users, &ordinary, Some("jobs"), 0).unwrap();
+        let scoped = issue_scoped(&users, &holder, "jobs", 0);
+        let claims = verify_in(&users, &scoped, Some("jobs"), YEAR).unwrap();
+        assert_eq!(claims.name, "ann");
+
+        holder.user.password = "old hash".into();
+        let outdated = issue_scoped(&users, &holder, "jobs", 0);
+        for (token, scope) in [
+            (&scoped, None),
+            (&scoped, Some("other")),
+            (&outdated, Some("jobs")),
+        ] {
+            assert_eq!(
+                verify_in(&users, token, scope, 0),
+                Err(AuthError::InvalidToken)
+            );
+        }
+
+        // The logout outlasts a full set of later ones, which does not affect ordinary tokens.
+        for later in 0..1_002 {
+            let logout = UserChange::Logout {
+                name: claims.revocation_key.clone(),
+                token_id: claims.id.clone(),
+                expires: claims.expires + later,
+            };
+            users.apply(logout, YEAR).unwrap();
+        }
+        assert_eq!(
+            verify_in(&users, &scoped, Some("jobs"), YEAR),
+            Err(AuthError::RevokedToken)
+        );
+        assert!(verify(&users, &ordinary, 0).is_ok());
     }
 
     #[test]

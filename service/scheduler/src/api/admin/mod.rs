@@ -121,12 +121,20 @@ impl From<ChangeError> for ApiError {
 
 /// Fails unless all nodes can apply the commands of log version 3.
 pub(super) async fn require_upgrade(jobs: &Jobs) -> Result<(), ApiError> {
-    if !jobs.look(Scheduler::has_version_3) {
+    require_version(jobs, Scheduler::has_version_3).await
+}
+
+/// Fails unless the log has the version that `has_version` checks.
+pub(super) async fn require_version(
+    jobs: &Jobs,
+    has_version: fn(&Scheduler) -> bool,
+) -> Result<(), ApiError> {
+    if !jobs.look(has_version) {
         // The state machine learns the log's version only when it applies a command.
         jobs.change(Command::Tick).await?;
         jobs.host.read(SUBMIT_TIMEOUT).await;
     }
-    jobs.look(Scheduler::has_version_3)
+    jobs.look(has_version)
         .then_some(())
         .ok_or_else(ApiError::not_upgraded)
 }

@@ -159,7 +159,7 @@ async fn respond(State(web): State<Arc<Web>>, head: Parts, body: Bytes) -> Respo
                 return StatusCode::METHOD_NOT_ALLOWED.into_response();
             }
             _ if route.ends_with("logout") => web.access.log_out(name, &head.headers).await,
-            Ok(form) => web.access.log_in(name, &form).await,
+            Ok(form) => web.access.log_in(&jobs, name, &form).await,
             Err(error) => Err(error),
         };
         return cookie.map_or_else(failure, |cookie| {

@@ -2,15 +2,24 @@
 
 use axum::http::{HeaderMap, HeaderValue, header};
 use diwan_admin::{ApiError, ErrorCode};
-use diwan_auth::{AuthError, Principal, TOKEN_SECONDS};
+use diwan_auth::{AuthError, Principal};
 
 use super::form::Form;
-use crate::api::Access;
+use crate::api::admin::require_version;
+use crate::api::{Access, Jobs};
+use crate::state::Scheduler;
 
 /// The cookie of XXL-JOB up to 3.1.
 pub(super) const OLD_COOKIE: &str = "XXL_JOB_LOGIN_IDENTITY";
 /// The cookie of XXL-JOB since 3.2.
 pub(super) const NEW_COOKIE: &str = "xxl_job_login_token";
+/// The scope of this API's tokens. Clients log in once, because XXL-JOB's cookie does not expire.
+///
+/// Source (2.5.0):
+/// xuxueli/xxl-job:xxl-job-admin/src/main/java/com/xxl/job/admin/service/impl/LoginService.java
+const TOKEN_SCOPE: &str = "xxl-job";
+/// The largest `Max-Age` that Java clients can parse.
+const REMEMBERED_SECONDS: u64 = i32::MAX as u64;
 
 pub(super) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let lines = headers
@@ -55,13 +64,18 @@ impl Access {
         }
         match token(headers) {
             _ if !self.login.is_enabled() => Err(AuthError::Missing),
-            Some(token) => self.users.authenticate(token),
+            Some(token) => self.users.authenticate_scoped(token, TOKEN_SCOPE),
             None => self.login.authenticate(headers).await,
         }
     }
 
     /// Checks the password, and returns the value of `Set-Cookie`.
-    pub(super) async fn log_in(&self, cookie: &str, form: &Form) -> Result<HeaderValue, ApiError> {
+    pub(super) async fn log_in(
+        &self,
+        jobs: &Jobs,
+        cookie: &str,
+        form: &Form,
+    ) -> Result<HeaderValue, ApiError> {
         form.allow_only("userName password ifRemember")?;
         if !self.is_open() && !self.login.is_enabled() {
             return Err(ApiError::new(
@@ -73,11 +87,25 @@ impl Access {
             .login
             .log_in(form.text("userName"), form.text("password"))
             .await;
-        let token = token.map_err(|error| ApiError::new(ErrorCode::Forbidden, error))?;
+        let forbidden = |error| ApiError::new(ErrorCode::Forbidden, error);
+        let mut token = token.map_err(forbidden)?;
+
+        // A node without log version 4 would reject a scoped token.
+        if self.login.is_enabled()
+            && require_version(jobs, Scheduler::has_version_4)
+                .await
+                .is_ok()
+        {
+            token = self
+                .users
+                .scoped_token(&token, TOKEN_SCOPE)
+                .map_err(forbidden)?;
+        }
+
         set_cookie(
             cookie,
             &token,
-            (form.text("ifRemember") == "on").then_some(TOKEN_SECONDS),
+            (form.text("ifRemember") == "on").then_some(REMEMBERED_SECONDS),
         )
     }
 
@@ -89,7 +117,7 @@ impl Access {
     ) -> Result<HeaderValue, ApiError> {
         if let Some(token) = token(headers).filter(|_| self.login.is_enabled()) {
             self.users
-                .log_out(token)
+                .log_out_scoped(token, TOKEN_SCOPE)
                 .await
                 .map_err(ApiError::unavailable)?;
         }
