@@ -296,6 +296,8 @@ impl Scheduler {
                 progress: None,
                 retry: None,
                 is_catch_up: new.is_catch_up,
+                was_rejected: false,
+                invocation: None,
             };
             let run = Arc::new(run);
             first = first.or(Some(run.id));

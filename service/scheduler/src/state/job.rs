@@ -334,6 +334,11 @@ impl Job {
         }
     }
 
+    /// Returns whether the last due time of the job's schedule has passed.
+    pub fn has_expired(&self) -> bool {
+        self.is_over && self.planned.is_empty()
+    }
+
     /// Returns whether the job has no schedule and runs only when triggered.
     pub(super) fn is_on_demand(&self) -> bool {
         self.at_ms.is_none() && self.template.schedule == Schedule::default()

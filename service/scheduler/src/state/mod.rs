@@ -41,7 +41,7 @@ pub use job::{Block, Job, Misfire, OnUnknown, Route, Script, ScriptVersion, Spec
 pub use jobs::JobPages;
 pub use past_runs::{LastResult, Past, PastRuns, STATES_KEPT};
 pub use requests::REQUESTS_KEPT;
-pub use run::{Outcome, Run, RunState};
+pub use run::{Invocation, Outcome, Run, RunState};
 pub use scheduler::{AHEAD_MS, ENDED_KEPT, LATE_MS, OPEN_ALL_MAX, OPEN_MAX, Scheduler, Totals};
 pub use workflow::{
     GraphError, GraphVersion, Progress, StepChange, StepOfRun, StepProgress, check_graph,

@@ -19,6 +19,7 @@ impl Scheduler {
         outcome: Outcome,
     ) -> Result<(Arc<Run>, Arc<Spec>), Rejection> {
         let now_ms = self.head.now_ms;
+        let has_version_4 = self.has_version_4();
         let run = self.run_mut(id).ok_or(Rejection::NoRun(id))?;
         let was = run.state;
         if !was.is_open() && (was != RunState::Unknown || state == RunState::Unknown) {
@@ -27,6 +28,9 @@ impl Scheduler {
         run.state = state;
         run.outcome = Some(outcome);
         run.ended_ms = Some(now_ms);
+        if has_version_4 {
+            run.invocation = run.invocation().map(Box::new);
+        }
         let is_resumable = run.progress.is_some() && state != RunState::Succeeded;
         let spec = if state == RunState::Unknown || is_resumable {
             run.spec.clone()
@@ -49,7 +53,7 @@ impl Scheduler {
         } else {
             if is_resumable {
                 self.keep_resumable(run.job, id);
-            } else if state == RunState::Unknown && self.has_version_4() {
+            } else if state == RunState::Unknown && has_version_4 {
                 self.await_late_result(&run);
             } else {
                 self.head.ended.push_back(id);

@@ -29,6 +29,33 @@ impl Outcome {
     }
 }
 
+/// The fields of a job's definition that XXL-JOB's API reports for each run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Invocation {
+    /// Name of the handler.
+    pub handler: String,
+    /// The job's parameters.
+    #[serde(skip_serializing_if = "is_default")]
+    pub params: String,
+    /// Maximum number of retries.
+    #[serde(skip_serializing_if = "is_default")]
+    pub retries: u32,
+}
+
+impl Invocation {
+    /// Copies the fields of a definition. Long strings are truncated like the message of a run.
+    pub fn new(spec: &Spec) -> Self {
+        let truncated =
+            |text: &str| text[..text.floor_char_boundary(Outcome::MESSAGE_BYTES_MAX)].to_owned();
+        Self {
+            handler: truncated(&spec.handler),
+            params: truncated(&spec.params),
+            retries: spec.retries,
+        }
+    }
+}
+
 /// An attempt to run a job for a due time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
@@ -91,9 +118,21 @@ pub struct Run {
     /// Whether the run makes up for a past due time, or was started by a run that does.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_catch_up: bool,
+    /// Whether the run has failed before any executor accepted it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub was_rejected: bool,
+    /// The part of `spec` that is kept after the run has ended, from log version 4 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) invocation: Option<Box<Invocation>>,
 }
 
 impl Run {
+    /// Returns the definition with which the run started, unless it ended before log version 4.
+    pub fn invocation(&self) -> Option<Invocation> {
+        let kept = self.invocation.as_deref().cloned();
+        kept.or_else(|| self.spec.as_deref().map(Invocation::new))
+    }
+
     /// Returns whether this is a run of a workflow, which no executor receives.
     pub fn has_steps(&self) -> bool {
         self.progress.is_some()

@@ -455,6 +455,7 @@ impl Service for Scheduler {
             } => match self.run_mut(run) {
                 Some(one) if one.state == RunState::Decided => {
                     one.executor = executor;
+                    one.was_rejected = at.version >= VERSION_4;
                     self.end(run, RunState::Failed, outcome, output)
                 }
                 _ => Err(Rejection::NoRun(run)),

@@ -38,6 +38,11 @@ fn describe_schedule(schedule: &Schedule) -> (&'static str, String) {
     }
 }
 
+/// Returns `triggerStatus`. XXL-JOB stops a job after its last due time.
+fn is_running(job: &Job) -> bool {
+    !job.is_paused && !job.has_expired()
+}
+
 fn describe(call: &Call, job: &Job) -> Value {
     let spec = job.spec();
     let (group, children) = call.jobs().look(|all| {
@@ -52,7 +57,7 @@ fn describe(call: &Call, job: &Job) -> Value {
         .planned
         .first()
         .or_else(|| spec.schedule.timing().ok()?.next(job.decided_until_ms));
-    let is_running = !job.is_paused;
+    let is_running = is_running(job);
     json!({
         "id": job.id,
         "jobGroup": group,
@@ -96,7 +101,7 @@ pub(super) async fn list(call: Call) -> Result<Value, ApiError> {
         let matches = Vec::from_iter(all.iter().filter(|job| {
             call.may_read(job.app())
                 && group.is_none_or(|id| id == groups.id(job.app()))
-                && status.is_none_or(|status| status == i32::from(!job.is_paused))
+                && status.is_none_or(|status| status == i32::from(is_running(job)))
                 && Call::matches(form.either("jobDesc", "name"), job.description())
                 && Call::matches(form.text("executorHandler"), job.handler())
                 && Call::matches(form.text("author"), job.author())
@@ -285,9 +290,14 @@ async fn replace(call: &Call, job: &Job, mut spec: Spec) -> Result<Value, ApiErr
         spec.description.clear();
     }
     check(&name, &spec)?;
-    if !job.is_paused && spec.schedule != job.schedule() {
+    if is_running(job) && spec.schedule != job.schedule() {
         admin::next_times(&spec.schedule, call.now_ms(), 1)?;
     }
+    if job.has_expired() {
+        // The job is reported as stopped, so a new schedule must not start it.
+        call.change(Command::Stop(name.clone())).await?;
+    }
+
     call.change(Command::PutIf {
         name,
         spec: Box::new(spec),

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{Call, TIME_FORMAT, success};
 use crate::api::admin::{find_run, kill_run, read_log, scan_runs};
-use crate::state::{Command, Job, Run, RunState};
+use crate::state::{Command, Invocation, Job, Run, RunState};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -19,23 +19,26 @@ fn codes(run: &Run) -> (i32, i32) {
     match (run.state, &run.outcome) {
         (RunState::Decided, _) => (0, 0),
         (RunState::Skipped, _) => (500, 0),
-        (RunState::Failed, _) if run.executor.is_none() => (500, 0),
+        (RunState::Failed, _) if run.was_rejected || run.executor.is_none() => (500, 0),
         (_, outcome) => (200, outcome.as_ref().map_or(0, |outcome| outcome.code)),
     }
 }
 
 fn describe(call: &Call, run: &Run, job: &Job, group: i32) -> Value {
-    let ((trigger_code, handle_code), spec) = (codes(run), job.spec());
+    let (trigger_code, handle_code) = codes(run);
+    let invocation = run
+        .invocation()
+        .unwrap_or_else(|| Invocation::new(&job.spec()));
     let message = run.outcome.as_ref().map(|outcome| &outcome.message);
     json!({
         "id": run.id,
         "jobGroup": group,
         "jobId": run.job,
         "executorAddress": run.executor,
-        "executorHandler": spec.handler,
-        "executorParam": run.params.as_ref().unwrap_or(&spec.params),
+        "executorHandler": invocation.handler,
+        "executorParam": run.params.as_ref().unwrap_or(&invocation.params),
         "executorShardingParam": (run.shards > 1).then(|| format!("{}/{}", run.shard, run.shards)),
-        "executorFailRetryCount": spec.retries.saturating_sub(run.attempt - 1),
+        "executorFailRetryCount": invocation.retries.saturating_sub(run.attempt - 1),
         "triggerTime": call.date(run.started_ms()),
         "triggerCode": trigger_code,
         "triggerMsg": message.filter(|_| trigger_code == 500),
