@@ -167,8 +167,7 @@ def a_script_for_release_2_manages_the_jobs_of_its_application():
     job = {"jobGroup": 501, "jobDesc": "报表 <b>", "author": "ann", "scheduleType": "CRON", "scheduleConf": "0 0 2 * * ?",
            "glueType": "BEAN", "executorHandler": "tick", "executorRouteStrategy": "FIRST",
            "misfireStrategy": "DO_NOTHING", "executorBlockStrategy": "SERIAL_EXECUTION"}
-    assert "executorHandle" in call("/jobinfo/add", 500, executorHandle="x", **job)["msg"]
-    number = int(call("/jobinfo/add", **job)["content"])
+    number = int(call("/jobinfo/add", tenant="ignored", **job)["content"])
     assert number > 1007
     call("/jobinfo/start", id=number)
     (row,) = call("/jobinfo/pageList", jobGroup=501, triggerStatus=1, jobDesc="报表", start=0, length=10)["data"]

@@ -66,21 +66,23 @@ pub(in crate::api) fn check(name: &str, spec: &Spec) -> Result<(), ApiError> {
             "a job can have at most 50 addresses",
         ));
     }
-    if let Some(address) = spec
-        .alarm_emails
-        .iter()
-        .find(|address| !mail::is_address(address))
-    {
-        return Err(ApiError::invalid_field(
-            "alarm_emails",
-            format!("{address:.100} is not an email address"),
-        ));
-    }
     if serde_json::to_vec(spec).map_or(0, |spec| spec.len()) > SPEC_BYTES_MAX {
         return Err(ApiError::invalid("the job definition exceeds 1 MiB"));
     }
     spec.schedule.timing().map_err(ChangeError::from)?;
     Ok(())
+}
+
+/// Checks the alarm addresses that a job does not have yet. XXL-JOB's API stores any text there.
+pub(super) fn check_new_emails(emails: &[String], stored: &[String]) -> Result<(), ApiError> {
+    let is_invalid = |address: &&String| !mail::is_address(address) && !stored.contains(address);
+    match emails.iter().find(is_invalid) {
+        Some(address) => Err(ApiError::invalid_field(
+            "alarm_emails",
+            format!("{address:.100} is not an email address"),
+        )),
+        None => Ok(()),
+    }
 }
 
 fn check_workflow(spec: &Spec) -> Result<(), ApiError> {

@@ -23,7 +23,7 @@ use serde_json::Value;
 use super::{ChangeError, Jobs, SUBMIT_TIMEOUT};
 use crate::schedule::{Schedule, ScheduleError, Timing};
 use crate::state::{Command, Job, Rejection, STATES_KEPT, Scheduler, ScriptVersion, Spec};
-use check::{SPEC_BYTES_MAX, check_addresses, parse_spec};
+use check::{SPEC_BYTES_MAX, check_addresses, check_new_emails, parse_spec};
 pub(super) use check::{check, check_group, next_times};
 pub(super) use groups::all_groups;
 pub(super) use runs::{describe_run, find_run, kill_run, read_log, scan_runs};
@@ -314,6 +314,8 @@ async fn put(jobs: Jobs, call: Call) -> Reply<api::Job> {
             .is_some_and(|job| job.schedule() == spec.schedule)
     });
     check(name, &spec)?;
+    let stored = jobs.look(|all| all.job(name).map(Job::spec));
+    check_new_emails(&spec.alarm_emails, &stored.unwrap_or_default().alarm_emails)?;
     if !is_same_schedule {
         next_times(&spec.schedule, jobs.host.state().wall_ms(), 1)?;
     }

@@ -92,8 +92,7 @@ impl Form {
         Ok(())
     }
 
-    /// Rejects a field that no release of XXL-JOB has for this route. It is probably misspelled, and
-    /// ignoring it could reset a setting or widen a filter.
+    /// Rejects a field that is not in the space-separated list `known`.
     pub(super) fn allow_only(&self, known: &str) -> Result<(), ApiError> {
         let is_known = |name: &&String| {
             known.split(' ').any(|known| known == *name)

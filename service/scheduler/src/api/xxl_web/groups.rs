@@ -9,10 +9,6 @@ use super::{Call, success};
 use crate::api::admin::{all_groups, check_group};
 use crate::state::Command;
 
-/// The fields of `XxlJobGroup` in all releases. Up to 2.1, the application is `appName`.
-const GROUP_FIELDS: &str =
-    "id appname appName title name addressType addressList registryList updateTime";
-
 fn describe(call: &Call, group: &ExecutorGroup) -> Value {
     let addresses = call.jobs().look(|all| all.candidates(&group.app, &[]));
     let addresses = Some(addresses).filter(|addresses| !addresses.is_empty());
@@ -28,8 +24,6 @@ fn describe(call: &Call, group: &ExecutorGroup) -> Value {
 }
 
 pub(super) async fn list(call: &Call) -> Result<Value, ApiError> {
-    call.form
-        .allow_only("start length offset pagesize appname title name")?;
     let (mut groups, (offset, length)) = (all_groups(call.jobs()).await?, call.window()?);
     groups.retain(|group| {
         call.may_read(&group.app)
@@ -44,7 +38,6 @@ pub(super) async fn list(call: &Call) -> Result<Value, ApiError> {
 }
 
 pub(super) async fn read(call: &Call) -> Result<Value, ApiError> {
-    call.form.allow_only("id")?;
     Ok(success(describe(call, &call.group(call.form.id()?).await?)))
 }
 
@@ -52,7 +45,6 @@ pub(super) async fn read(call: &Call) -> Result<Value, ApiError> {
 /// caller must be allowed to change all of them.
 fn read_group(call: &Call, id: i32) -> Result<Box<ExecutorGroup>, ApiError> {
     let form = &call.form;
-    form.allow_only(GROUP_FIELDS)?;
     call.require_write("*")?;
     let is_static = form
         .number::<i32>("addressType")?
@@ -103,7 +95,6 @@ pub(super) async fn update(call: &Call) -> Result<Value, ApiError> {
 }
 
 pub(super) async fn remove(call: &Call) -> Result<Value, ApiError> {
-    call.form.allow_only("id ids[]")?;
     call.require_write("*")?;
     let app = call.group(call.form.id()?).await?.app;
     if call

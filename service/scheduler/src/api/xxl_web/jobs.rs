@@ -13,11 +13,6 @@ use crate::api::admin::{self, check};
 use crate::schedule::Schedule;
 use crate::state::{Command, Job, Script, Spec};
 
-/// The fields of `XxlJobInfo` in all releases. Scripts send back what they have read.
-const JOB_FIELDS: &str = "id jobGroup jobDesc name author alarmEmail scheduleType scheduleConf jobCron \
-    misfireStrategy executorRouteStrategy executorHandler executorParam executorBlockStrategy executorTimeout \
-    executorFailRetryCount glueType glueSource glueRemark glueUpdatetime childJobId triggerStatus triggerLastTime \
-    triggerNextTime addTime updateTime";
 const SCRIPT_TYPES: [&str; 7] = [
     "GLUE_GROOVY",
     "GLUE_SHELL",
@@ -88,9 +83,6 @@ fn describe(call: &Call, job: &Job) -> Value {
 }
 
 pub(super) async fn list(call: Call) -> Result<Value, ApiError> {
-    call.form.allow_only(
-        "start length offset pagesize jobGroup triggerStatus jobDesc name executorHandler author",
-    )?;
     call.scan(|call| {
         let (form, (offset, length)) = (&call.form, call.window()?);
         let group = form.number::<i32>("jobGroup")?.filter(|id| *id > 0);
@@ -113,7 +105,6 @@ pub(super) async fn list(call: Call) -> Result<Value, ApiError> {
 }
 
 pub(super) async fn of_group(call: Call) -> Result<Value, ApiError> {
-    call.form.allow_only("jobGroup")?;
     let app = call.group(call.form.required("jobGroup")?).await?.app;
     call.scan(move |call| {
         let all = call.jobs().look(|all| all.jobs());
@@ -243,7 +234,6 @@ fn check_startable(call: &Call, schedule: &Schedule) -> Result<(), ApiError> {
 }
 
 pub(super) async fn add(call: &Call) -> Result<Value, ApiError> {
-    call.form.allow_only(JOB_FIELDS)?;
     let script = match call.form.get("glueType") {
         None | Some("BEAN") => None,
         Some(kind) if SCRIPT_TYPES.contains(&kind) => {
@@ -309,14 +299,12 @@ async fn replace(call: &Call, job: &Job, mut spec: Spec) -> Result<Value, ApiErr
 }
 
 pub(super) async fn update(call: &Call) -> Result<Value, ApiError> {
-    call.form.allow_only(JOB_FIELDS)?;
     let job = call.writable_job(call.form.id()?)?;
     let spec = read_spec(call, Arc::unwrap_or_clone(job.spec())).await?;
     replace(call, &job, spec).await
 }
 
 pub(super) async fn save_script(call: &Call) -> Result<Value, ApiError> {
-    call.form.allow_only("id glueSource glueRemark")?;
     let job = call.writable_job(call.form.id()?)?;
     let source = call
         .form
@@ -332,7 +320,6 @@ pub(super) async fn save_script(call: &Call) -> Result<Value, ApiError> {
 
 /// Returns the job of a request that has only an ID. Some clients send the whole job instead.
 fn named_job(call: &Call) -> Result<Job, ApiError> {
-    call.form.allow_only(&format!("ids[] {JOB_FIELDS}"))?;
     call.writable_job(call.form.id()?)
 }
 
@@ -359,7 +346,6 @@ pub(super) async fn stop(call: &Call) -> Result<Value, ApiError> {
 }
 
 pub(super) async fn trigger(call: &Call) -> Result<Value, ApiError> {
-    call.form.allow_only(&format!("addressList {JOB_FIELDS}"))?;
     let job = call.writable_job(call.form.id()?)?;
     let addresses = split_list(call.form.text("addressList"));
     // The request to an executor carries the access token of all applications.
@@ -394,7 +380,6 @@ pub(super) async fn trigger(call: &Call) -> Result<Value, ApiError> {
 }
 
 pub(super) fn next_times(call: &Call) -> Result<Value, ApiError> {
-    call.form.allow_only("scheduleType scheduleConf cron")?;
     let timing = schedule(call, &Schedule::default())?
         .timing()
         .map_err(ApiError::invalid)?;

@@ -113,8 +113,6 @@ fn period(call: &Call) -> Result<RangeInclusive<u64>, ApiError> {
 }
 
 pub(super) async fn list(call: Call) -> Result<Value, ApiError> {
-    call.form
-        .allow_only("start length offset pagesize jobGroup jobId logStatus filterTime")?;
     call.scan(|call| {
         let ((offset, length), period) = (call.window()?, period(call)?);
         let (status, mut rows, mut total) = (call.form.number::<i32>("logStatus")?, Vec::new(), 0);
@@ -139,8 +137,6 @@ pub(super) async fn list(call: Call) -> Result<Value, ApiError> {
 
 pub(super) async fn log(call: &Call) -> Result<Value, ApiError> {
     // Up to 2.3, the caller also names the executor. Only the run's own executor is called.
-    call.form
-        .allow_only("logId fromLineNum executorAddress triggerTime")?;
     let run = find_run(call.jobs(), call.form.required("logId")?).await?;
     call.job(run.job)?;
     let from = call.form.number("fromLineNum")?.unwrap_or(1);
@@ -161,7 +157,6 @@ pub(super) async fn log(call: &Call) -> Result<Value, ApiError> {
 }
 
 pub(super) async fn kill(call: &Call) -> Result<Value, ApiError> {
-    call.form.allow_only("id")?;
     let run = find_run(call.jobs(), call.form.required("id")?).await?;
     call.writable_job(run.job)?;
     kill_run(call.jobs(), run.id).await?;
@@ -169,7 +164,11 @@ pub(super) async fn kill(call: &Call) -> Result<Value, ApiError> {
 }
 
 pub(super) async fn clear(call: Call) -> Result<Value, ApiError> {
-    call.form.allow_only("jobGroup jobId type")?;
+    // Ignoring a misspelled filter would hide the runs of other jobs. XXL-JOB requires both.
+    if call.form.get("jobGroup").is_none() || call.form.get("jobId").is_none() {
+        call.form.allow_only("jobGroup jobId type")?;
+    }
+
     let wanted = |name| {
         call.form
             .number::<i32>(name)

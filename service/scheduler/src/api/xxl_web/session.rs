@@ -76,7 +76,6 @@ impl Access {
         cookie: &str,
         form: &Form,
     ) -> Result<HeaderValue, ApiError> {
-        form.allow_only("userName password ifRemember")?;
         if !self.is_open() && !self.login.is_enabled() {
             return Err(ApiError::new(
                 ErrorCode::Forbidden,
