@@ -132,6 +132,7 @@ impl Scheduler {
             | Command::Create { .. }
             | Command::Import(_)
             | Command::PutGroup { .. }
+            | Command::AddGroup(_)
             | Command::RemoveGroup(_)
             | Command::HideRuns { .. }
             | Command::Register { .. }

@@ -68,6 +68,9 @@ pub enum Command {
         /// The application that the group had before. Its jobs move to the new one.
         renames: Option<String>,
     },
+    /// Creates another group for the executors of an application, named `APP#ID`. Needs log
+    /// version 4.
+    AddGroup(Box<ExecutorGroup>),
     /// Deletes the group of an application. Needs log version 3.
     RemoveGroup(String),
     /// Removes finished runs from the lists of XXL-JOB's API. Needs log version 3.

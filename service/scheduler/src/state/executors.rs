@@ -64,8 +64,9 @@ impl Scheduler {
     }
 
     /// Returns the static addresses of an application, or else its registered ones in sorted order.
-    pub fn addresses(&self, app: &str) -> impl Iterator<Item = &str> {
+    pub fn addresses<'a>(&'a self, app: &'a str) -> impl Iterator<Item = &'a str> {
         let listed = self.head.groups.addresses(app);
+        let app = self.head.groups.appname(app);
         let first = Executor {
             app: app.to_owned(),
             address: String::new(),

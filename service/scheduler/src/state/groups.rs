@@ -8,6 +8,7 @@ use diwan_service_host::Output;
 use serde::{Deserialize, Serialize};
 
 use super::executors::hash;
+use super::job::is_default;
 use super::{CommandResult, Rejection, Scheduler, Spec};
 
 const GROUPS_MAX: usize = 10_000;
@@ -19,6 +20,9 @@ const DERIVED_IDS: i32 = 1_000_000_000;
 pub struct Groups {
     by_app: Arc<BTreeMap<String, ExecutorGroup>>,
     last_id: i32,
+    /// The `appname` of each additional group of an application, by the group's generated name.
+    #[serde(default, skip_serializing_if = "is_default")]
+    appnames: Arc<BTreeMap<String, String>>,
 }
 
 impl Groups {
@@ -36,6 +40,11 @@ impl Groups {
     pub fn id(&self, app: &str) -> i32 {
         let derived = || DERIVED_IDS + (hash(&[app.as_bytes()]) % DERIVED_IDS as u64) as i32;
         self.get(app).map_or_else(derived, |group| group.id)
+    }
+
+    /// Returns the name under which the executors of a group register.
+    pub fn appname<'a>(&'a self, app: &'a str) -> &'a str {
+        self.appnames.get(app).map_or(app, String::as_str)
     }
 
     /// Returns the static addresses of an application. Without any, its registrations apply.
@@ -70,6 +79,7 @@ impl Groups {
     }
 
     fn remove(&mut self, app: &str) -> Option<ExecutorGroup> {
+        Arc::make_mut(&mut self.appnames).remove(app);
         Arc::make_mut(&mut self.by_app).remove(app)
     }
 }
@@ -78,6 +88,22 @@ impl Scheduler {
     /// Returns the stored executor groups.
     pub fn groups(&self) -> &Groups {
         &self.head.groups
+    }
+
+    pub(super) fn add_group(&mut self, mut group: ExecutorGroup) -> CommandResult {
+        let appname = group.app.clone();
+        while self.is_application(&group.app) {
+            group.app = format!("{}#{}", group.app, self.head.groups.last_id + 1);
+        }
+
+        let app = group.app.clone();
+        let id = self.head.groups.put(group)?;
+        Arc::make_mut(&mut self.head.groups.appnames).insert(app, appname);
+        Ok(id)
+    }
+
+    fn is_application(&self, app: &str) -> bool {
+        self.head.groups.get(app).is_some() || self.jobs.pages().iter().any(|job| job.app() == app)
     }
 
     pub(super) fn put_group(

@@ -304,9 +304,10 @@ impl Service for Scheduler {
             | Command::PutIf { spec, .. }
             | Command::Create { spec, .. } => spec.bytes(),
             // These can be large, so each gets an entry of its own.
-            Command::Import(_) | Command::PutGroup { .. } | Command::TriggerAt { .. } => {
-                Self::BATCH_BYTES_MAX
-            }
+            Command::Import(_)
+            | Command::AddGroup(_)
+            | Command::PutGroup { .. }
+            | Command::TriggerAt { .. } => Self::BATCH_BYTES_MAX,
             Command::Trigger { params, .. } => params.as_ref().map_or(0, String::len),
             Command::Result { outcome, .. } => outcome.message.len(),
             _ => 0,
@@ -362,6 +363,7 @@ impl Service for Scheduler {
             Command::Stop(name) => self.stop(&name, output),
             Command::ResumeFrom { name, from_ms } => self.resume_from(&name, from_ms, output),
             Command::PutGroup { group, renames } => self.put_group(*group, renames, output),
+            Command::AddGroup(group) => self.add_group(*group),
             Command::RemoveGroup(app) => self.remove_group(&app),
             Command::HideRuns {
                 job,

@@ -61,11 +61,13 @@ pub(super) async fn list(jobs: Jobs, call: Call) -> Result<Response, ApiError> {
             results.get(&job.id).copied().or_else(archived)
         };
         let served: HashSet<String> = jobs.look(Scheduler::executors).map(|one| one.app).collect();
+        let groups = jobs.look(|all| all.groups().clone());
         let is_unserved = |job: &Job| {
             !job.planned.is_empty()
                 && !job.is_paused
                 && !job.is_workflow()
                 && !served.contains(job.app())
+                && !served.contains(groups.appname(job.app()))
         };
         let has_failed =
             |job: &Job| matches!(result(job), Some((RunState::Failed | RunState::Unknown, _)));

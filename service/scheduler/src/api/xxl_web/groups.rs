@@ -6,15 +6,19 @@ use diwan_xxl::split_list;
 use serde_json::{Value, json};
 
 use super::{Call, success};
-use crate::api::admin::{all_groups, check_group};
-use crate::state::Command;
+use crate::api::admin::{all_groups, check_group, require_version};
+use crate::state::{Command, Scheduler};
+
+fn appname(call: &Call, app: &str) -> String {
+    call.jobs().look(|all| all.groups().appname(app).to_owned())
+}
 
 fn describe(call: &Call, group: &ExecutorGroup) -> Value {
     let addresses = call.jobs().look(|all| all.candidates(&group.app, &[]));
     let addresses = Some(addresses).filter(|addresses| !addresses.is_empty());
     json!({
         "id": group.id,
-        "appname": group.app,
+        "appname": appname(call, &group.app),
         "title": group.title,
         "addressType": u8::from(!group.addresses.is_empty()),
         "addressList": addresses.as_ref().map(|addresses| addresses.join(",")),
@@ -27,7 +31,7 @@ pub(super) async fn list(call: &Call) -> Result<Value, ApiError> {
     let (mut groups, (offset, length)) = (all_groups(call.jobs()).await?, call.window()?);
     groups.retain(|group| {
         call.may_read(&group.app)
-            && Call::matches(call.form.text("appname"), &group.app)
+            && Call::matches(call.form.text("appname"), &appname(call, &group.app))
             && Call::matches(call.form.either("title", "name"), &group.title)
     });
     let rows = groups.iter().skip(offset).take(length);
@@ -77,7 +81,9 @@ pub(super) async fn add(call: &Call) -> Result<Value, ApiError> {
         .jobs()
         .look(|all| all.groups().get(&group.app).is_some())
     {
-        return Err(ApiError::exists("appname", &group.app));
+        require_version(call.jobs(), Scheduler::has_version_4).await?;
+        call.change(Command::AddGroup(group)).await?;
+        return Ok(success(()));
     }
     call.change(Command::PutGroup {
         group,
@@ -88,8 +94,13 @@ pub(super) async fn add(call: &Call) -> Result<Value, ApiError> {
 }
 
 pub(super) async fn update(call: &Call) -> Result<Value, ApiError> {
-    let group = read_group(call, call.form.id()?)?;
-    let renames = Some(call.group(group.id).await?.app);
+    let mut group = read_group(call, call.form.id()?)?;
+    let current = call.group(group.id).await?.app;
+    if group.app == appname(call, &current) {
+        group.app.clone_from(&current);
+    }
+
+    let renames = Some(current);
     call.change(Command::PutGroup { group, renames }).await?;
     Ok(success(()))
 }
