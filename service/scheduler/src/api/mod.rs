@@ -39,6 +39,7 @@ pub(crate) use access::Access;
 pub use executor::traceparent;
 pub use mail::{MailError, MailSettings, Mailer, SmtpTls};
 pub use xxl_admin::{CALLBACK_BYTES_MAX, TOKEN, admin};
+pub use xxl_web::XxlRelease;
 
 /// Time for which an operator's change waits for a leader.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(3);

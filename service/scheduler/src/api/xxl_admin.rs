@@ -9,7 +9,7 @@ use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::post;
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use bytes::Bytes;
 use diwan_auth::constant_time_eq;
 use diwan_service_host::{Service as _, SubmitError};
@@ -18,7 +18,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::http::Endpoint;
-use super::{Jobs, callback};
+use super::{Jobs, XxlRelease, callback};
 use crate::state::{Command, Scheduler};
 
 /// Header that carries the access token, in both directions.
@@ -44,17 +44,19 @@ enum Failure {
 }
 
 /// Returns the routes for executors, with and without XXL-JOB's context path.
-pub fn admin(jobs: Jobs) -> Router {
+pub fn admin(jobs: Jobs, release: XxlRelease) -> Router {
     Router::new()
         .route("/xxl-job-admin/api/{what}", post(respond))
         .route("/api/{what}", post(respond))
         .route("/xxl-job-admin/api", post(respond_in_hessian))
         .layer(DefaultBodyLimit::max(CALLBACK_BYTES_MAX))
+        .layer(Extension(release))
         .with_state(jobs)
 }
 
 async fn respond(
     State(jobs): State<Jobs>,
+    Extension(release): Extension<XxlRelease>,
     Path(what): Path<String>,
     headers: HeaderMap,
     body: Bytes,
@@ -69,7 +71,8 @@ async fn respond(
         }
     };
     // Some executors require the HTTP status 200, and read the result from `code`.
-    Json(json!({ "code": code, "msg": message, "content": null, "data": null })).into_response()
+    let envelope = json!({ "code": code, "msg": message, "content": null, "data": null });
+    Json(release.configured().trim_envelope(envelope)).into_response()
 }
 
 /// Serves the executors of XXL-JOB 2.1.0.

@@ -21,7 +21,7 @@ use diwan_role::{
 use diwan_service_host::{Options, Service as _};
 use jiff::tz::TimeZone;
 
-use crate::api::{self, Access, Jobs, MailSettings, Mailer, SmtpTls, xxl_web};
+use crate::api::{self, Access, Jobs, MailSettings, Mailer, SmtpTls, XxlRelease, xxl_web};
 use crate::state::{Command, Scheduler};
 
 /// Name of the replicated log that holds jobs and runs.
@@ -113,6 +113,9 @@ role_section! { job: Config {
     /// time zone of the cron schedules and dates in XXL-JOB's web API, such as Asia/Shanghai; the
     /// default is that of the host
     zone: String = String::new(),
+    /// release of XXL-JOB whose keys the responses have, such as 2.5.0; auto infers it from each
+    /// request, and all sends the keys of every release
+    xxl_release: String = "auto".to_owned(),
     /// mail server for alarms, as HOST or HOST:PORT
     smtp_server: String = String::new(),
     /// encryption of the connection to the mail server: starttls, tls or none
@@ -143,6 +146,7 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
         ));
     }
     table.time_zone()?;
+    table.release()?;
     table.mailer()?;
     Ok(Box::new(table))
 }
@@ -170,6 +174,15 @@ impl Config {
         }
         TimeZone::get(&self.zone)
             .map_err(|_| ConfigError(format!("job.zone: unknown time zone {:?}", self.zone)))
+    }
+
+    fn release(&self) -> Result<XxlRelease, ConfigError> {
+        XxlRelease::parse(&self.xxl_release).ok_or_else(|| {
+            ConfigError(format!(
+                "job.xxl_release: {:?} is not auto, all, or a release from 2.1.0 to 3.4.x",
+                self.xxl_release
+            ))
+        })
     }
 
     fn mailer(&self) -> Result<Mailer, ConfigError> {
@@ -206,8 +219,9 @@ impl Config {
             token_manages_jobs: self.token_manages_jobs,
         };
         let zone = self.time_zone().map_err(RoleError::Config)?;
-        let web = xxl_web::routes(jobs.clone(), access.clone(), zone);
-        let router = api::admin(jobs.clone())
+        let release = self.release().map_err(RoleError::Config)?;
+        let web = xxl_web::routes(jobs.clone(), access.clone(), zone, release);
+        let router = api::admin(jobs.clone(), release)
             .merge(web)
             .merge(access.guard(jobs.clone().operator()));
         let listens = node

@@ -16,7 +16,7 @@ fn appname(call: &Call, app: &str) -> String {
 fn describe(call: &Call, group: &ExecutorGroup) -> Value {
     let addresses = call.jobs().look(|all| all.candidates(&group.app, &[]));
     let addresses = Some(addresses).filter(|addresses| !addresses.is_empty());
-    json!({
+    call.releases.trim_group(json!({
         "id": group.id,
         "appname": appname(call, &group.app),
         "title": group.title,
@@ -24,7 +24,7 @@ fn describe(call: &Call, group: &ExecutorGroup) -> Value {
         "addressList": addresses.as_ref().map(|addresses| addresses.join(",")),
         "updateTime": null,
         "registryList": addresses,
-    })
+    }))
 }
 
 pub(super) async fn list(call: &Call) -> Result<Value, ApiError> {

@@ -53,7 +53,7 @@ fn describe(call: &Call, job: &Job) -> Value {
         .first()
         .or_else(|| spec.schedule.timing().ok()?.next(job.decided_until_ms));
     let is_running = is_running(job);
-    json!({
+    call.releases.trim_job(json!({
         "id": job.id,
         "jobGroup": group,
         "jobDesc": job.description(),
@@ -79,7 +79,7 @@ fn describe(call: &Call, job: &Job) -> Value {
         "triggerStatus": u8::from(is_running),
         "triggerLastTime": if is_running { job.last_due_ms() } else { 0 },
         "triggerNextTime": next_ms.filter(|_| is_running).unwrap_or(0),
-    })
+    }))
 }
 
 pub(super) async fn list(call: Call) -> Result<Value, ApiError> {

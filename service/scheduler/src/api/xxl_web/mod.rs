@@ -1,13 +1,14 @@
 //! The API behind XXL-JOB's web pages, which teams call from scripts.
 //!
-//! One set of routes serves the releases 2.1 to 3.4. A response has the keys of all of them, except
-//! for a list, whose shape follows the request's paging fields.
+//! One set of routes serves the releases 2.1 to 3.4. The keys of a response follow the caller's
+//! release, and the shape of a list follows the request's paging fields.
 //!
 //! Source: xuxueli/xxl-job:xxl-job-admin/src/main/java/com/xxl/job/admin/business/controller
 
 pub(crate) mod form;
 mod groups;
 mod jobs;
+mod release;
 mod runs;
 mod session;
 
@@ -30,6 +31,8 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use self::form::Form;
+use self::release::Releases;
+pub use self::release::XxlRelease;
 use self::session::{NEW_COOKIE, OLD_COOKIE};
 use super::admin::{all_groups, require_upgrade};
 use super::xxl_admin::CONTEXT_PATH;
@@ -91,6 +94,7 @@ struct Web {
     access: Access,
     /// The zone of new cron schedules and of all dates without an offset.
     zone: TimeZone,
+    release: XxlRelease,
 }
 
 /// An authenticated request.
@@ -98,12 +102,13 @@ struct Call {
     web: Arc<Web>,
     caller: Principal,
     form: Form,
-    /// Whether the caller expects the lists and dates of 3.3 and later.
+    /// Whether the caller expects the lists of 3.3 and later.
     is_new: bool,
+    releases: Releases,
 }
 
 /// Returns the routes, with and without XXL-JOB's context path.
-pub(crate) fn routes(jobs: Jobs, access: Access, zone: TimeZone) -> Router {
+pub(crate) fn routes(jobs: Jobs, access: Access, zone: TimeZone, release: XxlRelease) -> Router {
     let paths = CHANGES.iter().chain(&OTHER_ROUTES);
     let paths = paths.flat_map(|path| [(*path).to_owned(), format!("{CONTEXT_PATH}{path}")]);
     let handler = get(respond).post(respond);
@@ -112,7 +117,12 @@ pub(crate) fn routes(jobs: Jobs, access: Access, zone: TimeZone) -> Router {
     });
     router
         .layer(DefaultBodyLimit::max(ADMIN_BODY_BYTES_MAX))
-        .with_state(Arc::new(Web { jobs, access, zone }))
+        .with_state(Arc::new(Web {
+            jobs,
+            access,
+            zone,
+            release,
+        }))
 }
 
 /// Returns XXL-JOB's envelope. Release 3.3 renamed `content` to `data`.
@@ -131,11 +141,12 @@ async fn respond(State(web): State<Arc<Web>>, head: Parts, body: Bytes) -> Respo
         return json_rejection(StatusCode::FORBIDDEN, &error.to_string());
     }
     let (route, jobs) = (without_context(head.uri.path()), web.jobs.clone());
-    let failure = |error: ApiError| {
+    let configured = web.release.configured();
+    let failure = |releases: Releases, error: ApiError| {
         jobs.rejected_forms.fetch_add(1, Relaxed);
         (
             Extension(NotDone),
-            Json(envelope(500, Some(error.to_string()), &Value::Null)),
+            Json(releases.trim_envelope(envelope(500, Some(error.to_string()), &Value::Null))),
         )
             .into_response()
     };
@@ -162,9 +173,16 @@ async fn respond(State(web): State<Arc<Web>>, head: Parts, body: Bytes) -> Respo
             Ok(form) => web.access.log_in(&jobs, name, &form).await,
             Err(error) => Err(error),
         };
-        return cookie.map_or_else(failure, |cookie| {
-            ([(header::SET_COOKIE, cookie)], Json(success(()))).into_response()
-        });
+        return cookie.map_or_else(
+            |error| failure(configured, error),
+            |cookie| {
+                (
+                    [(header::SET_COOKIE, cookie)],
+                    Json(configured.trim_envelope(success(()))),
+                )
+                    .into_response()
+            },
+        );
     }
     let caller = match web.access.caller(&head.headers).await {
         Ok(caller) => caller,
@@ -180,28 +198,38 @@ async fn respond(State(web): State<Arc<Web>>, head: Parts, body: Bytes) -> Respo
             return (
                 StatusCode::FOUND,
                 [(header::LOCATION, location)],
-                Json(body),
+                Json(configured.trim_envelope(body)),
             )
                 .into_response();
         }
     };
+
+    let form = form.await;
+    let releases = web.release.of_request(
+        route,
+        &head.headers,
+        form.as_ref().unwrap_or(&Form::default()),
+    );
     let result = async {
-        let form = form.await?;
+        let form = form?;
         let has = |names: [&str; 2]| names.iter().any(|name| form.get(name).is_some());
+        let has_new_cookie = session::cookie(&head.headers, NEW_COOKIE).is_some();
         let is_new = has(["offset", "pagesize"])
-            || !has(["start", "length"]) && session::cookie(&head.headers, NEW_COOKIE).is_some();
+            || !has(["start", "length"]) && releases.has_new_lists().unwrap_or(has_new_cookie);
         Call {
             web,
             caller: caller.clone(),
             form,
             is_new,
+            releases,
         }
         .execute(route)
         .await
     };
-    let response = result
-        .await
-        .map_or_else(failure, |body| Json(body).into_response());
+    let response = match result.await {
+        Ok(body) => Json(releases.trim_envelope(body)).into_response(),
+        Err(error) => failure(releases, error),
+    };
     (Extension(caller), response).into_response()
 }
 
@@ -331,7 +359,7 @@ impl Call {
 
     /// Formats a date as the caller's release of XXL-JOB does.
     fn date(&self, ms: u64) -> String {
-        if self.is_new {
+        if self.is_new && self.releases.may_have_local_dates() {
             return self.local_time(ms);
         }
         let time = Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default();
