@@ -64,11 +64,11 @@ pub enum StepState {
     Succeeded,
     /// The job has failed or was killed, or an operator has rejected the approval.
     Failed,
-    /// The job's result is lost. Only an operator can continue.
+    /// The job's result is lost. The step waits for an operator or a late result.
     Unknown,
     /// An operator has skipped the step after a failure. The following steps run.
     Skipped,
-    /// A condition has excluded the step, or all steps before it.
+    /// A condition or an earlier failure has excluded the step, or all steps before it.
     NotSelected,
 }
 
