@@ -7,7 +7,7 @@ use diwan_scheduler::state::{Command, CommandResult, Effect, Import, ImportedJob
 use crate::snapshots::restored;
 use crate::world::{BEGINNING_MS, World};
 
-fn job(id: i32, name: &str) -> ImportedJob {
+pub fn job(id: i32, name: &str) -> ImportedJob {
     let schedule = Schedule {
         every_ms: Some(10_000),
         ..Schedule::default()
@@ -36,7 +36,7 @@ fn group(id: i32, app: &str, addresses: &[&str]) -> ExecutorGroup {
     }
 }
 
-fn import(world: &mut World, jobs: &[ImportedJob], renumber: bool) -> CommandResult {
+pub fn import(world: &mut World, jobs: &[ImportedJob], renumber: bool) -> CommandResult {
     let groups = vec![group(4, "bank", &["http://b/", "http://a/"])];
     world.apply(Command::Import(Box::new(Import {
         groups,
@@ -46,7 +46,7 @@ fn import(world: &mut World, jobs: &[ImportedJob], renumber: bool) -> CommandRes
 }
 
 /// Advances the time in seconds, and applies the plans that the state machine has requested.
-fn run_for(world: &mut World, seconds: u64) {
+pub fn run_for(world: &mut World, seconds: u64) {
     for _ in 0..=seconds {
         while let Some(Effect::Plan(request)) = world
             .outstanding()
@@ -60,7 +60,7 @@ fn run_for(world: &mut World, seconds: u64) {
     }
 }
 
-fn resume(world: &mut World, from_ms: u64) -> CommandResult {
+pub fn resume(world: &mut World, from_ms: u64) -> CommandResult {
     world.apply(Command::ResumeFrom {
         name: "poll".into(),
         from_ms,

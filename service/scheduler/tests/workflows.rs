@@ -11,18 +11,18 @@ use serde_json::{Value, json};
 use crate::snapshots::restored;
 use crate::world::World;
 
-fn steps(steps: Value) -> Vec<WorkflowStep> {
+pub fn steps(steps: Value) -> Vec<WorkflowStep> {
     serde_json::from_value(steps).unwrap()
 }
 
 /// A world with the jobs `work` and `sharded`, and a run of a workflow.
-struct Flow {
-    world: World,
-    run: u64,
+pub struct Flow {
+    pub world: World,
+    pub run: u64,
 }
 
 impl Flow {
-    fn start(definition: Value) -> Self {
+    pub fn start(definition: Value) -> Self {
         let mut world = World::new(Misfire::DoNothing);
         world.register("http://a/");
         world.register("http://b/");
@@ -58,11 +58,11 @@ impl Flow {
         Self { world, run }
     }
 
-    fn own(&self) -> &Run {
+    pub fn own(&self) -> &Run {
         self.world.state.run(self.run).unwrap()
     }
 
-    fn states(&self) -> Vec<StepState> {
+    pub fn states(&self) -> Vec<StepState> {
         self.own()
             .progress
             .as_ref()
@@ -74,7 +74,7 @@ impl Flow {
     }
 
     /// Ends the oldest unfinished run of a step, and returns the parameters that it had.
-    fn finish(&mut self, index: usize, code: i32, message: &str) -> Option<String> {
+    pub fn finish(&mut self, index: usize, code: i32, message: &str) -> Option<String> {
         let open = self.world.state.open_step_runs(self.run);
         let run = open
             .iter()
@@ -89,7 +89,7 @@ impl Flow {
         run.params.clone()
     }
 
-    fn act(&mut self, step: &str, action: StepAction) -> CommandResult {
+    pub fn act(&mut self, step: &str, action: StepAction) -> CommandResult {
         let change = StepChange {
             run: self.run,
             step: step.into(),

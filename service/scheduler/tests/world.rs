@@ -64,6 +64,23 @@ impl World {
         })
     }
 
+    /// Stores a job as XXL-JOB's API does, and returns the name that it gets.
+    pub fn create(&mut self, description: &str, spec: Spec) -> String {
+        let id = self
+            .apply(Command::Create {
+                name: description.into(),
+                spec: Box::new(spec),
+            })
+            .unwrap();
+        self.state.job_by_id(id as i32).unwrap().name().to_owned()
+    }
+
+    /// Reports that the result of a run is lost.
+    pub fn lose(&mut self, run: u64) {
+        let outcome = Outcome::new(500, "lost".into());
+        self.apply(Command::Lost { run, outcome }).unwrap();
+    }
+
     pub fn trigger(&mut self, name: &str) -> u64 {
         self.apply(Command::Trigger {
             name: name.into(),

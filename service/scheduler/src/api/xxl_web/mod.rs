@@ -11,6 +11,8 @@ mod jobs;
 mod release;
 mod runs;
 mod session;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

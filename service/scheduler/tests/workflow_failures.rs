@@ -1,0 +1,144 @@
+//! Tests of rejected approvals, conditions on shards, and late results in workflows.
+
+use diwan_admin::job::StepAction;
+use diwan_admin::job::StepState::*;
+use diwan_scheduler::state::{Command, RunState};
+use serde_json::json;
+
+use crate::snapshots::restored;
+use crate::workflows::Flow;
+
+#[test]
+fn a_rejection_excludes_every_join_except_one_with_its_handler() {
+    for (version, after, expected) in [
+        (4, ["reserve", "rates"], NotSelected),
+        (4, ["confirm", "rates"], NotSelected),
+        (4, ["reserve", "audit"], NotSelected),
+        (4, ["sign-off", "notify"], NotSelected),
+        (4, ["confirm", "archive"], Running),
+        (4, ["audit", "rates"], Running),
+        (3, ["reserve", "rates"], Running),
+    ] {
+        let mut flow = Flow::start(json!([
+            { "name": "sign-off", "approval": true },
+            { "name": "rates", "job": "work" },
+            { "name": "notify", "job": "work", "after": ["sign-off"], "when": { "step": "sign-off", "failed": true } },
+            { "name": "archive", "job": "work", "after": ["notify"] },
+            { "name": "audit", "job": "work", "after": ["reserve", "notify"] },
+            { "name": "reserve", "job": "work", "after": ["sign-off"] },
+            { "name": "confirm", "job": "work", "after": ["reserve"] },
+            { "name": "join", "job": "work", "after": after },
+        ]));
+        flow.world.version = version;
+
+        flow.act("sign-off", StepAction::Reject).unwrap();
+        flow.world.state = restored(&flow.world.state, |snapshot| snapshot).0;
+        for index in 1..=4 {
+            flow.finish(index, 200, "");
+        }
+
+        assert_eq!(flow.states()[7], expected, "{after:?}");
+    }
+}
+
+#[test]
+fn a_rejected_approval_can_be_requested_again_but_not_skipped() {
+    let mut flow = Flow::start(json!([{ "name": "sign-off", "approval": true }]));
+    flow.act("sign-off", StepAction::Reject).unwrap();
+
+    assert!(flow.act("sign-off", StepAction::Skip).is_err());
+    flow.act("sign-off", StepAction::Retry).unwrap();
+    assert_eq!(flow.states(), [AwaitingApproval]);
+}
+
+#[test]
+fn a_condition_compares_the_result_of_each_shard() {
+    for (job, results, expected) in [
+        ("work", &["ok"][..], [Running, NotSelected, NotSelected]),
+        (
+            "sharded",
+            &["ok", "ok"],
+            [Running, NotSelected, NotSelected],
+        ),
+        ("work", &["a,b"], [NotSelected, Running, Running]),
+        ("sharded", &["ok", "a,b"], [NotSelected, Running, Running]),
+        ("work", &[r#"["ok"]"#], [NotSelected, Running, NotSelected]),
+    ] {
+        // An approval passes the result on.
+        for step in ["check", "sign-off"] {
+            let mut flow = Flow::start(json!([
+                { "name": "check", "job": job },
+                { "name": "sign-off", "approval": true, "after": ["check"] },
+                { "name": "a", "job": "work", "after": [step], "when": { "step": step, "equals": "ok" } },
+                { "name": "b", "job": "work", "after": [step], "when": { "step": step, "not_equals": "ok" } },
+                { "name": "c", "job": "work", "after": [step], "when": { "step": step, "contains": "," } },
+            ]));
+
+            for result in results {
+                flow.finish(0, 200, result);
+            }
+            flow.act("sign-off", StepAction::Approve).unwrap();
+
+            assert_eq!(flow.states()[2..], expected, "{step}: {results:?}");
+        }
+    }
+}
+
+/// Starts a workflow whose first step loses the result of its first shard. Also returns that run.
+fn with_lost_run(job: &str, retries: u32, version: u32) -> (Flow, u64) {
+    let mut flow = Flow::start(json!([
+        { "name": "pay", "job": job, "retries": retries },
+        { "name": "ship", "job": "work", "after": ["pay"] },
+    ]));
+    let lost = flow.run + 1;
+    flow.world.version = version;
+    flow.world.lose(lost);
+    (flow, lost)
+}
+
+#[test]
+fn a_late_result_continues_the_workflow() {
+    for (version, retries, code, steps, state) in [
+        (4, 0, 200, [Succeeded, Running], RunState::Running),
+        (4, 1, 500, [Running, Waiting], RunState::Running),
+        (4, 0, 500, [Failed, Waiting], RunState::Failed),
+        (3, 0, 200, [Unknown, Waiting], RunState::Failed),
+    ] {
+        let (mut flow, lost) = with_lost_run("work", retries, version);
+        flow.world.end(lost, code);
+        assert_eq!((flow.states(), flow.own().state), (steps.into(), state));
+    }
+}
+
+#[test]
+fn a_late_success_does_not_hide_the_result_of_another_shard() {
+    for (code, expected) in [(Some(200), Succeeded), (Some(500), Failed), (None, Unknown)] {
+        let (mut flow, lost) = with_lost_run("sharded", 0, 4);
+        match code {
+            Some(code) => flow.world.end(lost + 1, code),
+            None => flow.world.lose(lost + 1),
+        }
+
+        flow.world.succeed(lost);
+        assert_eq!(flow.states()[0], expected);
+    }
+}
+
+#[test]
+fn a_late_result_never_overrides_an_operator() {
+    for code in [200, 500] {
+        for action in [Some(StepAction::Retry), Some(StepAction::Skip), None] {
+            let (mut flow, lost) = with_lost_run("sharded", 1, 4);
+            if let Some(action) = action {
+                flow.world.succeed(lost + 1);
+                flow.act("pay", action).unwrap();
+            } else {
+                flow.world.apply(Command::KillRun(flow.run)).unwrap();
+            }
+            let before = (flow.own().state, flow.world.runs().len());
+
+            flow.world.end(lost, code);
+            assert_eq!((flow.own().state, flow.world.runs().len()), before);
+        }
+    }
+}
