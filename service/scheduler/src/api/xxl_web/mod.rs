@@ -339,7 +339,10 @@ impl Call {
 
     fn page(&self, rows: Vec<Value>, total: usize) -> Value {
         if self.is_new {
-            json!({ "code": 200, "msg": null, "success": true, "data": { "data": rows, "total": total } })
+            let (offset, length) = self.window().unwrap_or_default();
+            let page =
+                json!({ "data": rows, "total": total, "offset": offset, "pagesize": length });
+            json!({ "code": 200, "msg": null, "success": true, "data": page })
         } else {
             json!({ "recordsTotal": total, "recordsFiltered": total, "data": rows })
         }

@@ -95,10 +95,19 @@ fn shape(value: &Value) -> String {
 }
 
 #[tokio::test]
-async fn the_responses_equal_those_of_xxl_job() {
+async fn the_responses_equal_those_of_release_2_5() {
     let table = include_str!("../../../tests/xxl_job/responses-2.5.0.tsv");
-    let client = Client::new("2.5.0", OLD_COOKIE);
+    replay(&Client::new("2.5.0", OLD_COOKIE), table).await;
+}
 
+#[tokio::test]
+async fn the_responses_equal_those_of_release_3_3() {
+    let table = include_str!("../../../tests/xxl_job/responses-3.3.2.tsv");
+    replay(&Client::new("3.3.2", NEW_COOKIE), table).await;
+}
+
+/// Sends the requests of a table, and compares the responses with the recorded ones.
+async fn replay(client: &Client, table: &str) {
     for line in table.lines().filter(|line| !line.starts_with('#')) {
         let columns = Vec::from_iter(line.split('\t'));
         let response = client.post(columns[0], columns[1]).await;
