@@ -17,14 +17,14 @@ const HOUR_S: i64 = 3_600;
 const YEAR_S: i64 = 366 * 24 * HOUR_S;
 
 /// A wall clock that a test can set for the nodes that it starts with it.
-struct Clock {
+pub struct Clock {
     root: PathBuf,
     library: PathBuf,
     shift: File,
 }
 
 impl Clock {
-    fn new(root: &Path) -> Self {
+    pub fn new(root: &Path) -> Self {
         let clock = Self {
             root: root.to_owned(),
             library: compile_preload_library("shift_clock", root),
@@ -34,11 +34,11 @@ impl Clock {
         clock
     }
 
-    fn shift(&self, seconds: i64) {
+    pub fn shift(&self, seconds: i64) {
         self.shift.write_all_at(&seconds.to_ne_bytes(), 0).unwrap();
     }
 
-    fn start(&self, host: &str, more: &[&str]) -> Node {
+    pub fn start(&self, host: &str, more: &[&str]) -> Node {
         let mut program = diwan();
         program.env("LD_PRELOAD", &self.library);
         program.env("SHIFT_FILE", self.root.join("shift"));

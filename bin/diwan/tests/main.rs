@@ -21,6 +21,7 @@ mod generate;
 mod guard;
 mod guard_rules;
 mod job;
+mod job_login;
 mod layers;
 mod limits;
 mod log;

@@ -123,16 +123,15 @@ impl Authenticator {
         }
     }
 
-    /// Exchanges the token of [`Self::log_in`] for one that does not expire and is valid only for
-    /// the API `scope`. Nodes of release cb9f411f and earlier reject it.
+    /// Exchanges the token of [`Self::log_in`] for one that does not expire for the API `scope`.
+    /// Nodes of release cb9f411f and earlier reject it.
     ///
     /// # Errors
     /// The token is not valid.
     pub fn scoped_token(&self, token: &str, scope: &str) -> Result<String, AuthError> {
         let users = self.current_users()?;
-        let now = unix_seconds();
-        let holder = token::verify(&users, token, now)?;
-        Ok(token::issue_scoped(&users, &holder, scope, now))
+        let holder = token::verify(&users, token, unix_seconds())?;
+        Ok(token::issue_scoped(&users, &holder, scope))
     }
 
     /// Returns a token for a user whom an identity provider has authenticated.
@@ -186,12 +185,7 @@ impl Authenticator {
         let Ok(claims) = token::verify_in(&store.users(), token, scope, unix_seconds()) else {
             return Ok(());
         };
-        let logout = UserChange::Logout {
-            name: claims.revocation_key,
-            token_id: claims.id,
-            expires: claims.expires,
-        };
-        store.change(logout).await
+        store.change(claims.logout()).await
     }
 
     /// Returns the holder of a token.

@@ -5,18 +5,21 @@
 //! only the first two. The signature is the HMAC-SHA256 of the claims and the user's password hash,
 //! so a new password invalidates all tokens of the user.
 //!
-//! A scoped token does not expire, and is valid for one API only. Its signature also covers the
-//! name of that API.
+//! A scoped token has the name of one API in place of the role. It does not expire for that API,
+//! and is an ordinary token for all others.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 
-use crate::{AuthError, Role, User, Users, random_bytes};
+use crate::{AuthError, Role, User, UserChange, Users, random_bytes};
 
 /// The lifetime of a token. It equals Nacos' default, and Nacos' clients renew a token earlier.
 pub const TOKEN_SECONDS: u64 = 18_000;
-/// A scoped token has a nominal expiry time, because revocations are ordered by it.
+/// Distinguishes a scope from a role in the claims.
+const SCOPE_PREFIX: &str = "scope=";
+/// The additional lifetime of a token in its scope. It is finite, because revocations are ordered
+/// by their expiry times.
 const SCOPED_TOKEN_SECONDS: u64 = 100 * 365 * 86_400;
 /// Longer tokens are rejected without being decoded.
 pub(crate) const TOKEN_BYTES_MAX: usize = 1_024;
@@ -30,9 +33,36 @@ pub(crate) struct Claims {
     pub(crate) expires: u64,
     /// Identifies the token in the log, and cannot be used in its place.
     pub(crate) id: String,
-    /// The name under which a logout is recorded. Each scope has its own, because a full set of
-    /// revocations invalidates all tokens that expire earlier.
-    pub(crate) revocation_key: String,
+    /// The API that accepts the token after its expiry time.
+    scope: Option<String>,
+}
+
+impl Claims {
+    /// Returns the time from which no API accepts the token.
+    fn final_expiry(&self) -> u64 {
+        match self.scope {
+            Some(_) => self.expires + SCOPED_TOKEN_SECONDS,
+            None => self.expires,
+        }
+    }
+
+    /// Returns the name under which a logout is recorded. Each scope has its own, because a full
+    /// set of revocations invalidates all tokens that expire earlier.
+    fn revocation_key(&self) -> String {
+        match &self.scope {
+            Some(scope) => format!("{}\n{scope}", self.name),
+            None => self.name.clone(),
+        }
+    }
+
+    /// Returns the change that revokes the token for all APIs.
+    pub(crate) fn logout(&self) -> UserChange {
+        UserChange::Logout {
+            name: self.revocation_key(),
+            token_id: self.id.clone(),
+            expires: self.final_expiry(),
+        }
+    }
 }
 
 /// Issues a token for a user of the store whose password has the hash `password`.
@@ -53,18 +83,10 @@ pub(crate) fn issue_external(users: &Users, name: &str, role: Role, now: u64) ->
 }
 
 /// Issues a scoped token for the holder of another token.
-pub(crate) fn issue_scoped(users: &Users, holder: &Claims, scope: &str, now: u64) -> String {
-    let expires = now + SCOPED_TOKEN_SECONDS;
-    let claims = format!("{expires}\n{}\n{}", holder.name, nonce());
-    sign(
-        users,
-        &claims,
-        &with_scope(&holder.user.password, Some(scope)),
-    )
-}
-
-fn with_scope(text: &str, scope: Option<&str>) -> String {
-    scope.map_or_else(|| text.to_owned(), |scope| format!("{text}\n{scope}"))
+pub(crate) fn issue_scoped(users: &Users, holder: &Claims, scope: &str) -> String {
+    let Claims { expires, name, .. } = holder;
+    let claims = format!("{expires}\n{name}\n{}\n{SCOPE_PREFIX}{scope}", nonce());
+    sign(users, &claims, &holder.user.password)
 }
 
 fn nonce() -> String {
@@ -89,7 +111,7 @@ pub(crate) fn verify(users: &Users, token: &str, now: u64) -> Result<Claims, Aut
     verify_in(users, token, None, now)
 }
 
-/// Verifies an ordinary token, or a token of `scope`.
+/// Verifies a token for the API `scope`.
 pub(crate) fn verify_in(
     users: &Users,
     token: &str,
@@ -99,19 +121,23 @@ pub(crate) fn verify_in(
     if token.len() > TOKEN_BYTES_MAX {
         return Err(AuthError::OversizedToken);
     }
-    let claims = signed_claims(users, token, None)
-        .or_else(|| signed_claims(users, token, Some(scope?)))
-        .ok_or(AuthError::InvalidToken)?;
-    if claims.expires <= now {
+
+    let claims = signed_claims(users, token).ok_or(AuthError::InvalidToken)?;
+    let expires = if claims.scope.as_deref() == scope {
+        claims.final_expiry()
+    } else {
+        claims.expires
+    };
+    if expires <= now {
         return Err(AuthError::ExpiredToken);
     }
-    if users.is_revoked(&claims.revocation_key, &claims.id, claims.expires) {
+    if users.is_revoked(&claims.revocation_key(), &claims.id, claims.final_expiry()) {
         return Err(AuthError::RevokedToken);
     }
     Ok(claims)
 }
 
-fn signed_claims(users: &Users, token: &str, scope: Option<&str>) -> Option<Claims> {
+fn signed_claims(users: &Users, token: &str) -> Option<Claims> {
     // Reject all tokens while the secret is empty, because any client could forge a signature.
     if users.secret.is_empty() {
         return None;
@@ -119,26 +145,34 @@ fn signed_claims(users: &Users, token: &str, scope: Option<&str>) -> Option<Clai
     let (claims, signature) = token.split_once('.')?;
     let claims = String::from_utf8(URL_SAFE_NO_PAD.decode(claims).ok()?).ok()?;
     let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
-    let (expires, name, user) = match claims.split('\n').collect::<Vec<_>>()[..] {
-        [expires, name] | [expires, name, _] => (expires, name, users.with_permissions(name)?),
+
+    let (expires, name, user, scope) = match claims.split('\n').collect::<Vec<_>>()[..] {
+        [expires, name] | [expires, name, _] => {
+            (expires, name, users.with_permissions(name)?, None)
+        }
+        [expires, name, _, last] if last.starts_with(SCOPE_PREFIX) => {
+            let scope = last.strip_prefix(SCOPE_PREFIX);
+            (expires, name, users.with_permissions(name)?, scope)
+        }
         [expires, name, _, role] => {
             let mut roles = [Role::Viewer, Role::Operator, Role::Admin].into_iter();
             let user = User {
                 role: Some(roles.find(|known| known.name() == role)?),
                 ..User::default()
             };
-            (expires, name, user)
+            (expires, name, user, None)
         }
         _ => return None,
     };
-    let signed = format!("{claims}\n{}", with_scope(&user.password, scope));
+
+    let signed = format!("{claims}\n{}", user.password);
     hmac::verify(&key(users), signed.as_bytes(), &signature).ok()?;
     Some(Claims {
         name: name.to_owned(),
         user,
         expires: expires.parse().ok()?,
         id: URL_SAFE_NO_PAD.encode(&signature[..12]),
-        revocation_key: with_scope(name, scope),
+        scope: scope.map(str::to_owned),
     })
 }
 
@@ -148,7 +182,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::UserChange;
 
     fn users(secret: &str) -> Users {
         let ann = json!({ "password": "hash", "is_admin": true, "grants": [] });
@@ -227,29 +260,38 @@ mod tests {
         let mut users = users("ours");
         let ordinary = issue(&users, "ann", "hash", 0);
         let mut holder = verify_in(&users, &ordinary, Some("jobs"), 0).unwrap();
-        let scoped = issue_scoped(&users, &holder, "jobs", 0);
+        let scoped = issue_scoped(&users, &holder, "jobs");
         let claims = verify_in(&users, &scoped, Some("jobs"), YEAR).unwrap();
         assert_eq!(claims.name, "ann");
 
         holder.user.password = "old hash".into();
-        let outdated = issue_scoped(&users, &holder, "jobs", 0);
-        for (token, scope) in [
-            (&scoped, None),
-            (&scoped, Some("other")),
-            (&outdated, Some("jobs")),
-        ] {
+        let outdated = issue_scoped(&users, &holder, "jobs");
+        assert_eq!(
+            verify_in(&users, &outdated, Some("jobs"), 0),
+            Err(AuthError::InvalidToken)
+        );
+
+        for scope in [None, Some("other")] {
+            assert!(verify_in(&users, &scoped, scope, TOKEN_SECONDS - 1).is_ok());
             assert_eq!(
-                verify_in(&users, token, scope, 0),
-                Err(AuthError::InvalidToken)
+                verify_in(&users, &scoped, scope, TOKEN_SECONDS),
+                Err(AuthError::ExpiredToken)
             );
         }
+        assert_eq!(
+            verify_in(&users, &ordinary, Some("jobs"), TOKEN_SECONDS),
+            Err(AuthError::ExpiredToken)
+        );
+
+        users.apply(claims.logout(), 0).unwrap();
+        assert_eq!(verify(&users, &scoped, 0), Err(AuthError::RevokedToken));
 
         // The logout outlasts a full set of later ones, which does not affect ordinary tokens.
         for later in 0..1_002 {
             let logout = UserChange::Logout {
-                name: claims.revocation_key.clone(),
+                name: claims.revocation_key(),
                 token_id: claims.id.clone(),
-                expires: claims.expires + later,
+                expires: claims.final_expiry() + later,
             };
             users.apply(logout, YEAR).unwrap();
         }
