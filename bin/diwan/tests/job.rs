@@ -126,6 +126,8 @@ struct Executor {
     order: Arc<Mutex<Vec<u64>>>,
     /// The `traceparent` header of each run.
     parents: Arc<Mutex<Vec<String>>>,
+    /// The block strategy of each delivery.
+    strategies: Arc<Mutex<Vec<Value>>>,
 }
 
 impl Executor {
@@ -136,6 +138,7 @@ impl Executor {
             runs: Arc::default(),
             order: Arc::default(),
             parents: Arc::default(),
+            strategies: Arc::default(),
         };
         let admins: Vec<String> = admins.iter().map(|server| server.admin.clone()).collect();
         register(&admins[0], "bank", &executor.address);
@@ -174,6 +177,9 @@ impl Executor {
                 assert!(head.lines().any(|line| line == header), "{head}");
             }
             self.parents.lock().unwrap().push(parent);
+            let strategy = body["executorBlockStrategy"].clone();
+            self.strategies.lock().unwrap().push(strategy);
+
             let times = &mut runs.entry(run).or_insert((due, params, 0)).2;
             *times += 1;
             if *times == 1 {
@@ -461,6 +467,84 @@ fn what_was_missed_reaches_the_executor_in_order() {
     server.wait_for_runs("poll", |runs| runs.iter().all(has_ended));
     let order = executor.order.lock().unwrap();
     assert!(order.len() > 50 && order.is_sorted(), "{order:?}");
+}
+
+#[test]
+fn caught_up_runs_neither_discard_nor_kill_each_other() {
+    let root = tempfile::tempdir().unwrap();
+    let id = free_address();
+    let server = Server::start(root.path(), &id, &id);
+    server.wait_for_api();
+    server.node.wait_for_upgrade();
+    let executor = Executor::start(&[&server]);
+
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    let resume = json!({ "from": (now.as_secs() - 41 * 60) * 1_000 });
+    for block in ["DISCARD_LATER", "COVER_EARLY"] {
+        let job = json!({
+            "app": "bank", "handler": "poll", "block": block, "paused": true,
+            "schedule": { "every_ms": 600_000 },
+        });
+        let path = format!("/job/v1/jobs/{block}");
+        server
+            .node
+            .wait_for_ok(&format!("PUT {path}"), &job.to_string());
+        server
+            .node
+            .wait_for_ok(&format!("POST {path}/resume"), &resume.to_string());
+        server.wait_for_runs(block, |runs| runs.len() == 5 && runs.iter().all(has_ended));
+
+        // The job's own strategy applies again to the next run.
+        server.done(&["run", block]);
+        let runs = server.wait_for_runs(block, |runs| runs.len() == 6 && has_ended(&runs[5]));
+        assert!(runs.iter().all(|run| run["state"] == "SUCCEEDED"));
+
+        let strategies = std::mem::take(&mut *executor.strategies.lock().unwrap());
+        assert_eq!(strategies[..5], ["SERIAL_EXECUTION"; 5]);
+        assert_eq!(strategies[5], block);
+    }
+}
+
+#[test]
+fn a_copy_of_a_job_from_xxl_job_is_retried_after_a_kill() {
+    let root = tempfile::tempdir().unwrap();
+    let id = free_address();
+    let server = Server::start(root.path(), &id, &id);
+    server.wait_for_api();
+    server.node.wait_for_upgrade();
+    Executor::start(&[&server]);
+
+    let post_form = |route: &str, form: &str| {
+        let headers = format!("Host: localhost\r\nXXL-JOB-ACCESS-TOKEN: {TOKEN}\r\n");
+        let (_, body) = http(&server.admin, &format!("POST {route}"), &headers, form).unwrap();
+        assert!(body.contains(r#""code":200"#), "{route}: {body}");
+    };
+    post_form("/jobgroup/save", "appname=bank&title=Bank");
+    let group = &server.node.get("/job/v1/groups")["groups"][0]["id"];
+    post_form(
+        &format!("/jobinfo/add?jobGroup={group}&jobDesc=settle&scheduleType=NONE"),
+        "executorHandler=mute&executorFailRetryCount=1&alarmEmail=call+Ann",
+    );
+
+    let mut copy = server.node.get("/job/v1/jobs/settle");
+    copy["name"] = json!("copy");
+    let file = root.path().join("copy.json");
+    fs::write(&file, copy.to_string()).unwrap();
+    server.done(&["put", &file.to_string_lossy()]);
+
+    copy["xxl_rules"] = json!(false);
+    let (status, _) = server.node.http("PUT /job/v1/jobs/copy", &copy.to_string());
+    assert_eq!(status, 400);
+
+    server.done(&["run", "copy"]);
+    let runs = server.wait_for_runs("copy", |runs| {
+        runs.iter().any(|run| run["state"] == "RUNNING")
+    });
+    post_form("/joblog/logKill", &format!("id={}", runs[0]["id"]));
+
+    let runs = server.runs("copy");
+    assert_eq!(runs[0]["state"], "KILLED");
+    assert_eq!(runs[1]["attempt"], 2);
 }
 
 #[test]

@@ -683,7 +683,7 @@ export interface InstanceView {
   provisional: boolean;
 }
 
-/** A job with its status. `PUT` also accepts this type: it applies `paused` and ignores the other */
+/** A job with its status. `PUT` accepts it, and ignores the status except `paused` and `xxl_rules`. */
 export interface Job {
   /** The application whose executors run the job. */
   app: string;
@@ -718,6 +718,8 @@ export interface Job {
   paused: boolean;
   /** Whether the job was stopped in XXL-JOB or through its API. Resuming all jobs skips it. */
   stopped?: boolean;
+  /** Whether the job follows XXL-JOB's rules for retries and child links. It cannot be unset. */
+  xxl_rules?: boolean;
   /** The next due times. */
   next: number[];
   /** The number of runs without a result. */

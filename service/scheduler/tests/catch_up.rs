@@ -20,7 +20,7 @@ fn catch_up(world: &mut World, spec: Spec) {
 }
 
 /// Returns whether each unfinished run waits for the earlier ones.
-fn waiting(world: &World) -> Vec<bool> {
+fn waiting_flags(world: &World) -> Vec<bool> {
     let open = world.state.runs(0).filter(|run| run.state.is_open());
     open.map(|run| world.state.waits_for_catch_up(run))
         .collect()
@@ -43,12 +43,12 @@ fn the_strategy_applies_again_after_the_last_past_due_time() {
             },
         );
         run_for(&mut world, 10);
-        assert_eq!(waiting(&world), [true; 4]);
+        assert_eq!(waiting_flags(&world), [true; 4]);
 
         for run in &world.runs()[..3] {
             world.succeed(run.id);
         }
-        assert_eq!(waiting(&world), [false]);
+        assert_eq!(waiting_flags(&world), [false]);
     }
 }
 
@@ -79,7 +79,7 @@ fn missed_times_their_retries_and_their_children_wait_from_version_4_on() {
         world.succeed(runs[0].id);
         world.end(runs[1].id, 500);
 
-        assert_eq!(waiting(&world), [version == 4; 2]);
+        assert_eq!(waiting_flags(&world), [version == 4; 2]);
     }
 }
 

@@ -18,7 +18,7 @@ fn with_two_retries() -> Spec {
 }
 
 /// Returns a world with the job `settle` from XXL-JOB, and the same job `poll` from Diwan's API.
-fn world(version: u32) -> World {
+fn world_with_jobs(version: u32) -> World {
     let mut world = World::new(Misfire::DoNothing);
     world.version = version;
     world.set(with_two_retries());
@@ -28,13 +28,15 @@ fn world(version: u32) -> World {
 }
 
 /// Ends the first attempt as the scenario says, fails all retries, and counts the attempts.
-fn attempts(mut world: World, job: &str, scenario: &str) -> usize {
+fn count_attempts(mut world: World, job: &str, scenario: &str) -> usize {
     let run = world.trigger(job);
     let outcome = Outcome::new(500, String::new());
     let executor = EXECUTOR.to_owned();
     match scenario {
         "failure" => world.end(run, 500),
         "timeout" => world.end(run, 502),
+        "killed" => _ = world.apply(Command::KillAttempt(run)),
+        "killed in Diwan" => _ = world.apply(Command::KillRun(run)),
         "discarded" => {
             _ = world.apply(Command::Skipped {
                 run,
@@ -77,7 +79,7 @@ fn a_job_from_xxl_job_has_as_many_attempts_as_there() {
         .filter(|line| !line.starts_with('#'))
     {
         let (scenario, observed) = line.split_once('\t').unwrap();
-        let count = attempts(world(4), "settle", scenario).to_string();
+        let count = count_attempts(world_with_jobs(4), "settle", scenario).to_string();
         assert_eq!(count, observed, "{scenario}");
     }
 }
@@ -89,9 +91,13 @@ fn older_logs_and_other_jobs_keep_their_rules() {
         ("no result, executor offline", 1),
         ("late failure", 3),
     ] {
-        assert_eq!(attempts(world(3), "settle", scenario), 1, "{scenario}");
         assert_eq!(
-            attempts(world(4), "poll", scenario),
+            count_attempts(world_with_jobs(3), "settle", scenario),
+            1,
+            "{scenario}"
+        );
+        assert_eq!(
+            count_attempts(world_with_jobs(4), "poll", scenario),
             of_other_job,
             "{scenario}"
         );
@@ -100,7 +106,7 @@ fn older_logs_and_other_jobs_keep_their_rules() {
 
 #[test]
 fn a_lost_run_outlasts_the_history_until_its_retry_after_ten_minutes() {
-    let mut world = world(4);
+    let mut world = world_with_jobs(4);
     let run = world.trigger("settle");
     world.lose(run);
     for _ in 0..=ENDED_KEPT {
@@ -126,7 +132,7 @@ fn a_lost_run_outlasts_the_history_until_its_retry_after_ten_minutes() {
 #[test]
 fn a_late_success_starts_the_children_once_and_cancels_an_unsent_retry() {
     for (delay_ms, state) in [(5_000, RunState::Skipped), (10_000, RunState::Decided)] {
-        let mut world = world(4);
+        let mut world = world_with_jobs(4);
         world.set(Spec {
             on_unknown: OnUnknown::Retry,
             children: vec!["settle".into()],
@@ -146,4 +152,37 @@ fn a_late_success_starts_the_children_once_and_cancels_an_unsent_retry() {
         assert_eq!(world.state.job("settle").unwrap().runs, 1);
         assert_eq!(world.state.open(), 1);
     }
+}
+
+#[test]
+fn a_kill_is_final_unless_xxl_job_would_retry_the_run() {
+    assert_eq!(
+        count_attempts(world_with_jobs(4), "settle", "killed in Diwan"),
+        1
+    );
+    assert_eq!(count_attempts(world_with_jobs(4), "poll", "killed"), 1);
+
+    // The second kill hits a retry that has not been sent yet.
+    let mut world = world_with_jobs(4);
+    let run = world.trigger("settle");
+    world.apply(Command::KillAttempt(run)).unwrap();
+    world.apply(Command::KillAttempt(run + 1)).unwrap();
+    assert_eq!(world.state.open(), 0);
+}
+
+#[test]
+fn a_copy_has_the_rules_of_a_job_from_xxl_job_but_not_its_identity() {
+    let mut world = world_with_jobs(4);
+    let copy = Command::PutWithXxlRules {
+        name: "copy".into(),
+        spec: Box::new(with_two_retries()),
+        paused: None,
+        version: Some(0),
+    };
+    world.apply(copy.clone()).unwrap();
+    assert!(world.apply(copy).is_err());
+    world.state = restored(&world.state, |snapshot| snapshot).0;
+
+    assert!(!world.state.job("copy").unwrap().is_from_xxl_job());
+    assert_eq!(count_attempts(world, "copy", "discarded"), 3);
 }

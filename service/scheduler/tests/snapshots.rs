@@ -123,3 +123,24 @@ fn a_damaged_snapshot_is_refused() {
         assert!(read.is_err(), "{from}");
     }
 }
+
+#[test]
+fn a_finished_run_keeps_a_bounded_part_of_its_definition() {
+    // Before version 4, a finished run keeps nothing of its definition.
+    for (version, run_bytes_max) in [(3, 500), (4, 4_500)] {
+        let mut world = World::new(Misfire::DoNothing);
+        world.version = version;
+        world.set(Spec {
+            handler: "h".repeat(50_000),
+            params: "p".repeat(50_000),
+            ..Spec::default()
+        });
+        let (_, before) = restored(&world.state, |snapshot| snapshot);
+
+        let run = world.trigger("poll");
+        world.succeed(run);
+
+        let (_, after) = restored(&world.state, |snapshot| snapshot);
+        assert!(after.len() - before.len() < run_bytes_max, "{version}");
+    }
+}

@@ -29,7 +29,7 @@
   async function save(values: JobForm): Promise<string> {
     const name = isNew ? values.name.trim() : values.name;
     const target = url(path`/job/v1/jobs/${name}`, { expected_version: isNew ? 0 : base?.version });
-    await put(target, { ...toDefinition(values), ...(isNew && { paused: values.paused }) });
+    await put(target, { ...toDefinition(values), ...(isNew && { paused: values.paused, xxl_rules: base?.xxl_rules }) });
     return name;
   }
 </script>

@@ -41,6 +41,10 @@ impl Scheduler {
             self.adopt_firings();
             self.adopt_cron_expressions();
         }
+        if self.head.version == VERSION_3 && at.version > VERSION_3 {
+            self.head.had_jobs_in_version_3 = self.head.last_job > 0;
+        }
+
         let head = &mut self.head;
         let is_new_leader = head.epoch != at.epoch;
         (head.epoch, head.version) = (at.epoch, at.version);
@@ -110,6 +114,7 @@ impl Scheduler {
         match command {
             Command::Put { name, .. }
             | Command::PutIf { name, .. }
+            | Command::PutWithXxlRules { name, .. }
             | Command::Trigger { name, .. }
             | Command::TriggerAt { name, .. }
             | Command::ResumeFrom { name, .. }
@@ -121,6 +126,7 @@ impl Scheduler {
             Command::Planned { job, .. } => Some(*job),
             Command::Sent { run, .. }
             | Command::KillRun(run)
+            | Command::KillAttempt(run)
             | Command::Refused { run, .. }
             | Command::Skipped { run, .. }
             | Command::Result { run, .. }

@@ -32,6 +32,17 @@ pub enum Command {
         /// The version that the job must have, or 0 if it must not exist.
         version: u32,
     },
+    /// Like [`Self::Put`], and gives the job XXL-JOB's rules. Needs log version 4.
+    PutWithXxlRules {
+        /// Job name.
+        name: String,
+        /// Definition of the job.
+        spec: Box<Spec>,
+        /// Whether the job is paused. `None` leaves this unchanged.
+        paused: Option<bool>,
+        /// The version that the job must have, as in [`Self::PutIf`].
+        version: Option<u32>,
+    },
     /// Creates a stopped job. Its ID is appended to a name that is in use. Needs log version 3.
     Create {
         /// The preferred name.
@@ -108,6 +119,8 @@ pub enum Command {
     /// Kills a run, and the other runs of its job that the same executor has accepted, because an
     /// executor can only stop all of them. Needs log version 3.
     KillRun(u64),
+    /// Like [`Self::KillRun`], but retries the runs as XXL-JOB does. Needs log version 4.
+    KillAttempt(u64),
     /// Supplies the next due times of a job, as computed by the leader.
     Planned {
         /// Job ID.

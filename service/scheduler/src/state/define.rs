@@ -61,6 +61,32 @@ impl Scheduler {
         Ok(id.unsigned_abs().into())
     }
 
+    /// Fails unless a job has this version. A job that does not exist has the version 0.
+    pub(super) fn check_job_version(&self, name: &str, version: u32) -> Result<(), Rejection> {
+        if self.job(name).map_or(0, |job| job.version) != version {
+            return Err(Rejection::Changed(name.to_owned()));
+        }
+        Ok(())
+    }
+
+    pub(super) fn put_with_xxl_rules(
+        &mut self,
+        name: &str,
+        spec: Spec,
+        paused: Option<bool>,
+        version: Option<u32>,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        if let Some(version) = version {
+            self.check_job_version(name, version)?;
+        }
+
+        let id = self.put(name.to_owned(), spec, paused, output)?;
+        self.named(name)?
+            .change_rare(|rare| rare.has_xxl_rules = true);
+        Ok(id)
+    }
+
     /// Replaces the definition of a job. The caller must then plan the job.
     pub(super) fn define(&mut self, id: i32, spec: Spec) {
         let (now_ms, has_version_3) = (self.head.now_ms, self.has_version_3());

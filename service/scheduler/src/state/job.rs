@@ -145,6 +145,9 @@ pub(super) struct Rare {
     /// The ID that an imported job has in XXL-JOB. It is recorded from log version 4 on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) source_id: Option<i32>,
+    /// Whether the job follows XXL-JOB's rules regardless of its origin.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) has_xxl_rules: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) start: Start,
     /// Recent versions of a workflow's steps, oldest first.
@@ -163,6 +166,7 @@ static NOTHING_RARE: Rare = Rare {
     script_ms: 0,
     created_ms: 0,
     source_id: None,
+    has_xxl_rules: false,
     start: Start::NONE,
     graphs: VecDeque::new(),
 };
@@ -307,6 +311,12 @@ impl Job {
     /// Returns whether the job was imported from XXL-JOB or created through its API.
     pub fn is_from_xxl_job(&self) -> bool {
         self.created_ms().is_some() || self.rare().source_id.is_some()
+    }
+
+    /// Returns whether the job follows XXL-JOB's rules for retries and child links. A copy of an
+    /// imported job has these rules, but not the identity by which an import finds that job.
+    pub fn has_xxl_rules(&self) -> bool {
+        self.is_from_xxl_job() || self.rare().has_xxl_rules
     }
 
     /// Returns the latest due time that has a run, or zero.

@@ -51,7 +51,7 @@ impl Scheduler {
     pub(super) fn unlink_child(&mut self, child: &Job, output: &mut Output<Self>) {
         for id in Vec::from_iter(self.links.parents(child.name())) {
             if let Some(parent) = self.jobs.get(id)
-                && (parent.is_from_xxl_job() || child.is_from_xxl_job())
+                && (parent.has_xxl_rules() || child.has_xxl_rules())
             {
                 let mut spec = Arc::unwrap_or_clone(parent.spec());
                 spec.children.retain(|name| name != child.name());

@@ -187,6 +187,19 @@ impl Scheduler {
     }
 
     pub(super) fn kill_run(&mut self, id: u64, output: &mut Output<Self>) -> CommandResult {
+        self.kill_all(&self.runs_killed_with(id)?, output)
+    }
+
+    pub(super) fn kill_attempt(&mut self, id: u64, output: &mut Output<Self>) -> CommandResult {
+        let runs = self.runs_killed_with(id)?;
+        for run in &runs {
+            self.retry_killed_run(*run, output);
+        }
+        self.kill_all(&runs, output)
+    }
+
+    /// Returns an unfinished run, and the other runs that its executor would stop with it.
+    fn runs_killed_with(&self, id: u64) -> Result<Vec<u64>, Rejection> {
         let run = self.run(id).filter(|run| run.state.is_open());
         let run = run.ok_or(Rejection::NoRun(id))?;
         let is_accepted = |run: &Run| run.state == RunState::Running && !run.has_steps();
@@ -194,7 +207,7 @@ impl Scheduler {
             other.id == id
                 || is_accepted(run) && is_accepted(other) && other.executor == run.executor
         });
-        self.kill_all(&runs, output)
+        Ok(runs)
     }
 
     fn kill_all(&mut self, runs: &[u64], output: &mut Output<Self>) -> CommandResult {

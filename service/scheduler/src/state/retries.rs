@@ -1,6 +1,7 @@
 //! The rules that decide whether and when a run gets another attempt.
 
 use diwan_service_host::Output;
+use diwan_xxl::RETRY_DELAY_MS;
 
 use super::decide::NewRun;
 use super::{AHEAD_MS, Job, OnUnknown, Outcome, Run, RunState, Scheduler, Spec};
@@ -8,7 +9,7 @@ use super::{AHEAD_MS, Job, OnUnknown, Outcome, Run, RunState, Scheduler, Spec};
 impl Scheduler {
     /// Returns whether a run's job is retried in the cases in which XXL-JOB retries.
     pub(super) fn retries_like_xxl_job(&self, run: &Run) -> bool {
-        self.has_version_4() && self.jobs.get(run.job).is_some_and(Job::is_from_xxl_job)
+        self.has_version_4() && self.jobs.get(run.job).is_some_and(Job::has_xxl_rules)
     }
 
     /// Returns whether a run is retried if it ends in `state`.
@@ -66,6 +67,26 @@ impl Scheduler {
             self.run_mut(run.id)?.retry = retry;
         }
         retry
+    }
+
+    /// Creates the next attempt of a run that is about to be killed, if XXL-JOB would retry it.
+    pub(super) fn retry_killed_run(&mut self, id: u64, output: &mut Output<Self>) -> Option<u64> {
+        let run = self.run(id)?.clone();
+        let spec = run.spec.as_deref()?;
+        let is_retried = run.step.is_none()
+            && run.started_ms() <= self.head.now_ms
+            && self.retries_like_xxl_job(&run)
+            && self.is_retried(&run, spec, RunState::Failed);
+        if !is_retried {
+            return None;
+        }
+
+        // An executor kills all runs of a job, so the retry must arrive after that request.
+        let delayed = Spec {
+            retry_ms: spec.retry_ms.max(RETRY_DELAY_MS),
+            ..spec.clone()
+        };
+        self.start_retry(&run, &delayed, output)
     }
 
     /// Cancels the retry of a lost run that has succeeded after all. Returns false if there is no

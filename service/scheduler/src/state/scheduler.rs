@@ -108,6 +108,9 @@ pub(super) struct Head {
     /// The lost runs that stay in memory for a late result, as pairs of deadline and run ID.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) lost: BTreeSet<(u64, u64)>,
+    /// Whether any job had been created when the log left version 3.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) had_jobs_in_version_3: bool,
 }
 
 /// All jobs, runs and executors.
@@ -141,6 +144,12 @@ impl Scheduler {
     /// Returns whether all nodes follow the rules of log version 4.
     pub fn has_version_4(&self) -> bool {
         self.head.version >= VERSION_4
+    }
+
+    /// Returns whether clients may depend on the behaviour of release cb9f411f, because this
+    /// scheduler is or was in use with that release.
+    pub fn has_served_version_3(&self) -> bool {
+        self.head.version == VERSION_3 || self.head.had_jobs_in_version_3
     }
 
     /// Returns the summaries of the jobs' archived runs.
@@ -302,6 +311,7 @@ impl Service for Scheduler {
         match command {
             Command::Put { spec, .. }
             | Command::PutIf { spec, .. }
+            | Command::PutWithXxlRules { spec, .. }
             | Command::Create { spec, .. } => spec.bytes(),
             // These can be large, so each gets an entry of its own.
             Command::Import(_)
@@ -351,13 +361,15 @@ impl Service for Scheduler {
                 spec,
                 paused,
                 version,
-            } => {
-                if self.job(&name).map_or(0, |job| job.version) == version {
-                    self.put(name, *spec, paused, output)
-                } else {
-                    Err(Rejection::Changed(name))
-                }
-            }
+            } => self
+                .check_job_version(&name, version)
+                .and_then(|()| self.put(name, *spec, paused, output)),
+            Command::PutWithXxlRules {
+                name,
+                spec,
+                paused,
+                version,
+            } => self.put_with_xxl_rules(&name, *spec, paused, version, output),
             Command::Create { name, spec } => self.create(name, *spec, output),
             Command::Import(import) => self.import(&import, output),
             Command::Stop(name) => self.stop(&name, output),
@@ -411,6 +423,7 @@ impl Service for Scheduler {
             ),
             Command::Kill(name) => self.kill(&name, output),
             Command::KillRun(run) => self.kill_run(run, output),
+            Command::KillAttempt(run) => self.kill_attempt(run, output),
             Command::Planned {
                 job: id,
                 version,

@@ -183,8 +183,7 @@ pub struct JobSpec {
     pub steps: Vec<WorkflowStep>,
 }
 
-/// A job with its status. `PUT` also accepts this type: it applies `paused` and ignores the other
-/// status fields.
+/// A job with its status. `PUT` accepts it, and ignores the status except `paused` and `xxl_rules`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -198,6 +197,9 @@ pub struct Job {
     /// Whether the job was stopped in XXL-JOB or through its API. Resuming all jobs skips it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stopped: bool,
+    /// Whether the job follows XXL-JOB's rules for retries and child links. It cannot be unset.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub xxl_rules: bool,
     /// The next due times.
     pub next: Vec<u64>,
     /// The number of runs without a result.

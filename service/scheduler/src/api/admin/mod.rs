@@ -222,6 +222,8 @@ fn describe(jobs: &Jobs, job: &Job, reads_archive: bool) -> api::Job {
         version: job.version,
         paused: job.is_paused,
         stopped: job.is_stopped(),
+        // A node without log version 4 would reject this key in a `PUT`.
+        xxl_rules: job.has_xxl_rules() && jobs.look(Scheduler::has_version_4),
         next,
         open: job.open,
         runs: job.runs,
@@ -288,11 +290,19 @@ async fn due_times(jobs: Jobs, call: Call) -> Reply<DueTimes> {
     }))
 }
 
+/// Removes a boolean that is not part of the definition from the body of a `PUT`.
+fn take_flag(job: &mut Value, key: &str) -> Result<Option<bool>, ApiError> {
+    match job.as_object_mut().and_then(|job| job.remove(key)) {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::Bool(flag)) => Ok(Some(flag)),
+        Some(_) => Err(ApiError::invalid(format!("{key}: must be true or false"))),
+    }
+}
+
 /// Accepts a [`JobSpec`], or an [`api::Job`] as `GET` returns it.
 async fn put(jobs: Jobs, call: Call) -> Reply<api::Job> {
     let name = call.path("name");
     let mut job: Value = call.json_or_default()?;
-    let mut paused = None;
     if let Value::Object(job) = &mut job {
         if job.get("name").is_some_and(|other| other != name) {
             return Err(ApiError::invalid(format!(
@@ -300,30 +310,45 @@ async fn put(jobs: Jobs, call: Call) -> Reply<api::Job> {
             )));
         }
         job.retain(|key, _| !READ_ONLY.contains(&key.as_str()));
-        paused = job.remove("paused");
     }
-    let paused = match paused {
-        None | Some(Value::Null) => None,
-        Some(Value::Bool(paused)) => Some(paused),
-        Some(_) => return Err(ApiError::invalid("paused: must be true or false")),
-    };
+    let paused = take_flag(&mut job, "paused")?;
+    let xxl_rules = take_flag(&mut job, "xxl_rules")?;
     let spec = parse_spec(job)?;
-    // A job whose schedule has expired can still be edited.
-    let is_same_schedule = jobs.look(|all| {
-        all.job(name)
-            .is_some_and(|job| job.schedule() == spec.schedule)
-    });
+
     check(name, &spec)?;
-    let stored = jobs.look(|all| all.job(name).map(Job::spec));
-    check_new_emails(&spec.alarm_emails, &stored.unwrap_or_default().alarm_emails)?;
+    let stored = jobs.look(|all| all.job(name).cloned());
+    match &stored {
+        Some(job) if job.has_xxl_rules() && xxl_rules == Some(false) => {
+            return Err(ApiError::invalid_field(
+                "xxl_rules",
+                "cannot be unset; delete the job and create it again",
+            ));
+        }
+        Some(job) => check_new_emails(&spec.alarm_emails, &job.spec().alarm_emails)?,
+        // A copy keeps any text that XXL-JOB's API has accepted as an address.
+        None if xxl_rules == Some(true) => {}
+        None => check_new_emails(&spec.alarm_emails, &[])?,
+    }
+
+    // A job whose schedule has expired can still be edited.
+    let is_same_schedule = stored.is_some_and(|job| job.schedule() == spec.schedule);
     if !is_same_schedule {
         next_times(&spec.schedule, jobs.host.state().wall_ms(), 1)?;
     }
     if spec.needs_version_3() {
         require_upgrade(&jobs).await?;
     }
+
     let (spec, PutJobQuery { expected_version }) = (Box::new(spec), call.query()?);
-    let command = if let Some(version) = expected_version {
+    let command = if xxl_rules == Some(true) {
+        require_version(&jobs, Scheduler::has_version_4).await?;
+        Command::PutWithXxlRules {
+            name: name.to_owned(),
+            spec,
+            paused,
+            version: expected_version,
+        }
+    } else if let Some(version) = expected_version {
         require_upgrade(&jobs).await?;
         Command::PutIf {
             name: name.to_owned(),

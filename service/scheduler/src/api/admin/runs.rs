@@ -88,15 +88,22 @@ pub(super) async fn kill(jobs: &Jobs, name: String) -> Result<Killed, ChangeErro
 }
 
 pub(super) async fn kill_one(jobs: Jobs, call: Call) -> Reply<Killed> {
-    kill_run(&jobs, run_id(&call)?).await.map(Json)
+    kill_run(&jobs, run_id(&call)?, Command::KillRun)
+        .await
+        .map(Json)
 }
 
-pub(in crate::api) async fn kill_run(jobs: &Jobs, id: u64) -> Result<Killed, ApiError> {
+/// Records a kill with `command`, and then stops the run on its executor.
+pub(in crate::api) async fn kill_run(
+    jobs: &Jobs,
+    id: u64,
+    command: fn(u64) -> Command,
+) -> Result<Killed, ApiError> {
     require_upgrade(jobs).await?;
     jobs.host.read(SUBMIT_TIMEOUT).await;
     let run = find_run(jobs, id).await?;
     let steps = jobs.look(|all| victims(all, &run));
-    let killed = match jobs.change(Command::KillRun(id)).await {
+    let killed = match jobs.change(command(id)).await {
         Err(ChangeError::Refused(Rejection::NoRun(_))) => {
             let error = ApiError::new(
                 ErrorCode::Conflict,

@@ -9,7 +9,7 @@ use super::{Call, success};
 use crate::api::admin::{all_groups, check_group, require_version};
 use crate::state::{Command, Scheduler};
 
-fn appname(call: &Call, app: &str) -> String {
+fn group_appname(call: &Call, app: &str) -> String {
     call.jobs().look(|all| all.groups().appname(app).to_owned())
 }
 
@@ -18,7 +18,7 @@ fn describe(call: &Call, group: &ExecutorGroup) -> Value {
     let addresses = Some(addresses).filter(|addresses| !addresses.is_empty());
     call.releases.trim_group(json!({
         "id": group.id,
-        "appname": appname(call, &group.app),
+        "appname": group_appname(call, &group.app),
         "title": group.title,
         "addressType": u8::from(!group.addresses.is_empty()),
         "addressList": addresses.as_ref().map(|addresses| addresses.join(",")),
@@ -31,7 +31,7 @@ pub(super) async fn list(call: &Call) -> Result<Value, ApiError> {
     let (mut groups, (offset, length)) = (all_groups(call.jobs()).await?, call.window()?);
     groups.retain(|group| {
         call.may_read(&group.app)
-            && Call::matches(call.form.text("appname"), &appname(call, &group.app))
+            && Call::matches(call.form.text("appname"), &group_appname(call, &group.app))
             && Call::matches(call.form.either("title", "name"), &group.title)
     });
     let rows = groups.iter().skip(offset).take(length);
@@ -96,7 +96,7 @@ pub(super) async fn add(call: &Call) -> Result<Value, ApiError> {
 pub(super) async fn update(call: &Call) -> Result<Value, ApiError> {
     let mut group = read_group(call, call.form.id()?)?;
     let current = call.group(group.id).await?.app;
-    if group.app == appname(call, &current) {
+    if group.app == group_appname(call, &current) {
         group.app.clone_from(&current);
     }
 

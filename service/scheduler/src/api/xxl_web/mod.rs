@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::request::Parts;
-use axum::http::{Method, StatusCode, header};
+use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Extension, Json, Router};
@@ -39,7 +39,7 @@ use self::session::{NEW_COOKIE, OLD_COOKIE};
 use super::admin::{all_groups, require_upgrade};
 use super::xxl_admin::CONTEXT_PATH;
 use super::{ADMIN_BODY_BYTES_MAX, Access, Jobs, SUBMIT_TIMEOUT};
-use crate::state::{Command, Job};
+use crate::state::{Command, Job, Scheduler};
 
 /// The routes that change definitions or runs. They belong in the audit log.
 const CHANGES: [&str; 15] = [
@@ -99,6 +99,17 @@ struct Web {
     release: XxlRelease,
 }
 
+impl Web {
+    /// Returns the releases whose keys the response to a request has.
+    fn releases(&self, route: &str, headers: &HeaderMap, form: &Form) -> Releases {
+        // Release cb9f411f always sent all keys, so its clients may read any of them.
+        if self.jobs.look(Scheduler::has_served_version_3) {
+            return self.release.configured();
+        }
+        self.release.of_request(route, headers, form)
+    }
+}
+
 /// An authenticated request.
 struct Call {
     web: Arc<Web>,
@@ -143,7 +154,6 @@ async fn respond(State(web): State<Arc<Web>>, head: Parts, body: Bytes) -> Respo
         return json_rejection(StatusCode::FORBIDDEN, &error.to_string());
     }
     let (route, jobs) = (without_context(head.uri.path()), web.jobs.clone());
-    let configured = web.release.configured();
     let failure = |releases: Releases, error: ApiError| {
         jobs.rejected_forms.fetch_add(1, Relaxed);
         (
@@ -175,12 +185,13 @@ async fn respond(State(web): State<Arc<Web>>, head: Parts, body: Bytes) -> Respo
             Ok(form) => web.access.log_in(&jobs, name, &form).await,
             Err(error) => Err(error),
         };
+        let releases = web.releases(route, &head.headers, &Form::default());
         return cookie.map_or_else(
-            |error| failure(configured, error),
+            |error| failure(releases, error),
             |cookie| {
                 (
                     [(header::SET_COOKIE, cookie)],
-                    Json(configured.trim_envelope(success(()))),
+                    Json(releases.trim_envelope(success(()))),
                 )
                     .into_response()
             },
@@ -200,14 +211,16 @@ async fn respond(State(web): State<Arc<Web>>, head: Parts, body: Bytes) -> Respo
             return (
                 StatusCode::FOUND,
                 [(header::LOCATION, location)],
-                Json(configured.trim_envelope(body)),
+                Json(web.release.configured().trim_envelope(body)),
             )
                 .into_response();
         }
     };
 
+    // A script reads what it has just written, possibly through another node.
+    jobs.host.read(SUBMIT_TIMEOUT).await;
     let form = form.await;
-    let releases = web.release.of_request(
+    let releases = web.releases(
         route,
         &head.headers,
         form.as_ref().unwrap_or(&Form::default()),
@@ -237,8 +250,6 @@ async fn respond(State(web): State<Arc<Web>>, head: Parts, body: Bytes) -> Respo
 
 impl Call {
     async fn execute(self, route: &str) -> Result<Value, ApiError> {
-        // A script reads what it has just written, possibly through another node.
-        self.jobs().host.read(SUBMIT_TIMEOUT).await;
         match route {
             "/jobinfo/pageList" => jobs::list(self).await,
             "/jobinfo/add" | "/jobinfo/insert" => jobs::add(&self).await,

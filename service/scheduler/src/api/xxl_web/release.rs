@@ -81,7 +81,7 @@ impl XxlRelease {
             || has_field(&["start", "length"]);
         let is_new_style =
             matches!(action, "insert" | "delete") || has_field(&["offset", "pagesize", "ids[]"]);
-        let has_old_login = cookie(headers, OLD_COOKIE).is_some();
+        let has_old_login = route == "/login" || cookie(headers, OLD_COOKIE).is_some();
         let has_new_login =
             cookie(headers, NEW_COOKIE).is_some() || headers.contains_key(NEW_COOKIE);
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{Call, TIME_FORMAT, success};
 use crate::api::admin::{find_run, kill_run, read_log, scan_runs};
-use crate::state::{Command, Invocation, Job, Run, RunState};
+use crate::state::{Command, Invocation, Job, Run, RunState, Scheduler};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -159,7 +159,13 @@ pub(super) async fn log(call: &Call) -> Result<Value, ApiError> {
 pub(super) async fn kill(call: &Call) -> Result<Value, ApiError> {
     let run = find_run(call.jobs(), call.form.required("id")?).await?;
     call.writable_job(run.job)?;
-    kill_run(call.jobs(), run.id).await?;
+
+    let command = if call.jobs().look(Scheduler::has_version_4) {
+        Command::KillAttempt
+    } else {
+        Command::KillRun
+    };
+    kill_run(call.jobs(), run.id, command).await?;
     Ok(success(()))
 }
 

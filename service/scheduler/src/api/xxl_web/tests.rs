@@ -14,6 +14,16 @@ const NOW_MS: u64 = 1_800_000_000_000;
 const GROUP: &str = "appname=bank&title=Bank";
 const JOB: &str = "jobGroup=1&jobDesc=settle&scheduleType=NONE&executorHandler=old";
 
+fn entry_context(version: u32) -> Context {
+    Context {
+        index: 1,
+        now: LogTime(NOW_MS * 1_000),
+        wall: None,
+        epoch: 1,
+        version,
+    }
+}
+
 struct Client {
     web: Arc<Web>,
     cookie: &'static str,
@@ -24,13 +34,7 @@ impl Client {
         let (state, signals) = diwan_service_host::State::new(Scheduler::default(), None);
         let replica = state.clone();
         let propose = proposer_fn(move |entry, _| {
-            let context = Context {
-                index: 1,
-                now: LogTime(NOW_MS * 1_000),
-                wall: None,
-                epoch: 1,
-                version: Scheduler::version(),
-            };
+            let context = entry_context(Scheduler::version());
             let apply = |command| {
                 replica
                     .lock()
@@ -82,12 +86,13 @@ impl Client {
 }
 
 /// Describes the keys of a response, such as `{data{id,title},total}`.
-fn shape(value: &Value) -> String {
+fn describe_keys(value: &Value) -> String {
     match value {
-        Value::Array(rows) => rows.first().map(shape).unwrap_or_default(),
+        Value::Array(rows) => rows.first().map(describe_keys).unwrap_or_default(),
         Value::Object(fields) => {
             let keys = BTreeSet::from_iter(fields.keys()).into_iter();
-            let keys = Vec::from_iter(keys.map(|key| format!("{key}{}", shape(&fields[key]))));
+            let keys =
+                Vec::from_iter(keys.map(|key| format!("{key}{}", describe_keys(&fields[key]))));
             format!("{{{}}}", keys.join(","))
         }
         _ => String::new(),
@@ -97,22 +102,22 @@ fn shape(value: &Value) -> String {
 #[tokio::test]
 async fn the_responses_equal_those_of_release_2_5() {
     let table = include_str!("../../../tests/xxl_job/responses-2.5.0.tsv");
-    replay(&Client::new("2.5.0", OLD_COOKIE), table).await;
+    replay_table(&Client::new("2.5.0", OLD_COOKIE), table).await;
 }
 
 #[tokio::test]
 async fn the_responses_equal_those_of_release_3_3() {
     let table = include_str!("../../../tests/xxl_job/responses-3.3.2.tsv");
-    replay(&Client::new("3.3.2", NEW_COOKIE), table).await;
+    replay_table(&Client::new("3.3.2", NEW_COOKIE), table).await;
 }
 
 /// Sends the requests of a table, and compares the responses with the recorded ones.
-async fn replay(client: &Client, table: &str) {
+async fn replay_table(client: &Client, table: &str) {
     for line in table.lines().filter(|line| !line.starts_with('#')) {
         let columns = Vec::from_iter(line.split('\t'));
         let response = client.post(columns[0], columns[1]).await;
 
-        assert_eq!(shape(&response), columns[2], "{line}");
+        assert_eq!(describe_keys(&response), columns[2], "{line}");
         for expectation in &columns[3..] {
             let (pointer, expected) = expectation.split_once('=').unwrap();
             let value = response.pointer(pointer).unwrap().to_string();
@@ -142,12 +147,46 @@ async fn only_a_request_that_reveals_its_release_gets_fewer_keys() {
         ("auto", NEW_COOKIE, "/jobinfo/trigger", ALL),
         ("auto", OLD_COOKIE, "/jobinfo/delete", ALL),
         ("auto", "other", "/jobinfo/remove", ALL),
-        ("auto", "other", "/login", ALL),
+        ("auto", "other", "/login", "{code,content,msg}"),
+        ("auto", "other", "/auth/doLogin", ALL),
         ("3.3.2", "other", "/auth/doLogin", "{code,data,msg,success}"),
         ("all", OLD_COOKIE, "/jobinfo/remove", ALL),
     ] {
         let response = Client::new(release, cookie).post(route, "id=1").await;
-        assert_eq!(shape(&response), expected, "{release} {cookie} {route}");
+        assert_eq!(
+            describe_keys(&response),
+            expected,
+            "{release} {cookie} {route}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_scheduler_that_had_jobs_before_its_upgrade_keeps_all_keys() {
+    let create = Command::Create {
+        name: "settle".into(),
+        spec: Box::default(),
+    };
+    for (release, before_upgrade, expected) in [
+        ("auto", create.clone(), "{code,content,data,msg,success}"),
+        ("auto", Command::Tick, "{code,content,msg}"),
+        ("2.5.0", create, "{code,content,msg}"),
+    ] {
+        let client = Client::new(release, OLD_COOKIE);
+        let state = client.web.jobs.host.state();
+        state
+            .lock()
+            .apply(entry_context(3), before_upgrade, &mut Output::default())
+            .unwrap();
+        client.apply(Command::Tick).await;
+
+        for route in ["/login", "/jobgroup/save"] {
+            assert_eq!(
+                describe_keys(&client.post(route, GROUP).await),
+                expected,
+                "{release} {route}"
+            );
+        }
     }
 }
 
