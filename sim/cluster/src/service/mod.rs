@@ -18,6 +18,8 @@ pub use group::{Group, NODES, ProposalOutcome, Replicated};
 use crate::{Counts, Random, Report, Violation};
 
 const SECOND_US: u64 = 1_000_000;
+/// Interval at which the timers of the service are polled.
+const TICK_US: u64 = SECOND_US / 20;
 /// Time after the fault phase within which all work must finish.
 const END_US: u64 = 24 * 3_600 * SECOND_US;
 /// Maximum size of a clock jump in either direction.
@@ -324,13 +326,18 @@ impl<P: Script> Simulation<P> {
     fn tick(&mut self, script: &mut P) {
         let due = self.group.shared().map(|state| state.lock().due());
         let now_us = self.now_us.max(self.group.leader_time(self.now_us).0);
+        let is_idle = !self.is_faulty() && self.events.is_empty();
+
+        let mut ticks = 1;
         match due {
             // No timer is pending, and no more commands can arrive.
-            Some(None) if !self.is_faulty() && self.events.is_empty() => return,
+            Some(None) if is_idle => return,
             Some(Some(due)) if due.0 <= now_us => self.submit(script, P::Service::tick()),
+            // Nothing can happen before the timer is due, which may take minutes.
+            Some(Some(due)) if is_idle => ticks = ((due.0 - now_us).min(END_US) / TICK_US).max(1),
             _ => {}
         }
-        self.after(SECOND_US / 20, Event::Tick);
+        self.after(ticks * TICK_US, Event::Tick);
     }
 
     /// Schedules the effects that the leader's state machine requested.
