@@ -195,7 +195,7 @@ def dead_letter(context: Context) -> Observations:
     admin.require(Code.SEND_BACK, group=group, offset=sent.position(), delayLevel=-1, originTopic=topic, maxReconsumeTimes=16)
 
     yield "by key", describe(until_success(lambda: admin.query(f"%DLQ%{group}", "order")))
-    yield "by unique ID", describe(admin.query(f"%DLQ%{group}", message_id, _UNIQUE_KEY_QUERY="true"))
+    yield "by unique ID", describe(admin.query(f"%DLQ%{group}", message_id, indexType="U"))
     yield "by key in the original topic", describe(admin.query(topic, "order"))
 
 
