@@ -23,6 +23,8 @@ pub(crate) enum State {
     Failed(String),
     /// The target has no equivalent of this part of the object. It does not count as a difference.
     Omitted(String),
+    /// The object is copied, but the operator should check it. It does not count as a difference.
+    Warning(String),
 }
 
 impl State {
@@ -85,6 +87,7 @@ impl Finding {
             (State::OnlyOnTarget, _) => "only on the target",
             (State::Failed(reason), _) => &format!("not copied: {reason}"),
             (State::Omitted(what), _) => &format!("left out: {what}"),
+            (State::Warning(warning), _) => &format!("warning: {warning}"),
         };
         format!("{} {}: {state}", self.kind, self.name)
     }
@@ -159,7 +162,7 @@ impl Report {
             // The failure of the write has already explained this difference.
             let is_same = |it: &Finding| {
                 (it.kind, &it.name) == (finding.kind, &finding.name)
-                    && !matches!(it.state, State::Omitted(_))
+                    && !matches!(it.state, State::Omitted(_) | State::Warning(_))
             };
             if !self.lasting.iter().any(is_same) {
                 self.print(finding);

@@ -372,3 +372,51 @@ fn a_migration_copies_metadata_once_and_reports_what_is_left() {
     let (code, out) = migrate(&["--status"]);
     assert!(code == 0 && out.contains("drained"), "{out}");
 }
+
+#[test]
+fn a_migration_keeps_the_retention_time_and_omits_abandoned_groups() {
+    let root = tempfile::tempdir().unwrap();
+    let old = start(
+        root.path(),
+        "old",
+        "keep_hours = 720\ncreate_topics = false",
+    );
+    let new = start(root.path(), "new", "");
+    for group in [&old, &new] {
+        group.admin("PUT /mq/v1/topics/orders", r#"{"queues":1}"#);
+    }
+    for group in ["nightly", "retired"] {
+        let fields = [
+            ("consumerGroup", group),
+            ("topic", "orders"),
+            ("queueId", "0"),
+            ("commitOffset", "0"),
+        ];
+        old.ask(request::UPDATE_CONSUMER_OFFSET, &fields);
+    }
+    let migrate_without = |abandoned: &str| {
+        let mut command = diwan();
+        command.args(["migrate", "rocketmq", "--abandoned", abandoned]);
+        command.args(["--from", &old.names, "--to", &new.names]);
+        decode_output(command.output().unwrap())
+    };
+    let read_target = |code| String::from_utf8(new.ask(code, &[]).1).unwrap();
+
+    let (code, output, error) = migrate_without("retired");
+    assert_eq!(code, 0, "{output}{error}");
+    for expected in [
+        "topic orders: updated",
+        "set mq.keep_hours = 720",
+        "set mq.create_topics = false",
+        "subscription nightly/orders: warning: no consumer is connected",
+    ] {
+        assert!(output.contains(expected), "{expected}: {output}");
+    }
+    assert!(read_target(request::GET_ALL_TOPIC_CONFIG).contains(r#""reserve.time":"720""#));
+    let offsets = read_target(request::GET_ALL_CONSUMER_OFFSET);
+    assert!(offsets.contains("nightly") && !offsets.contains("retired"));
+
+    let (code, output, _) = migrate_without("nightly/orders");
+    assert_eq!(code, 1);
+    assert!(output.contains("diwan mq group delete nightly"), "{output}");
+}

@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::settings::Settings;
 use crate::Error;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -91,12 +92,21 @@ pub(super) struct Groups {
     pub(super) forbidden: BTreeMap<String, BTreeMap<String, i64>>,
 }
 
+/// The software that a broker runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Product {
+    /// Its name servers, and its brokers up to at least 4.7, never respond to an unknown request.
+    RocketMq4,
+    RocketMq5,
+    Diwan,
+}
+
 /// A connection to the master of a broker group, or to a name server.
 pub(super) struct Broker {
     pub(super) name: String,
     pub(super) cluster: String,
     pub(super) address: String,
-    pub(super) is_diwan: bool,
+    pub(super) product: Product,
     /// The topics for which the name server has a fixed queue layout.
     pub(super) order_layouts: Vec<String>,
     connection: AdminConnection,
@@ -117,24 +127,26 @@ pub(super) async fn discover(
         name_server = Broker::connect(address, access.clone()).await;
     }
     let name_server = name_server?;
-    let own = name_server.summary().await?.map(|summary| summary.brokers);
     let order_layouts = name_server.order_layouts().await?;
     let body = name_server
         .body(request::GET_BROKER_CLUSTER_INFO, &[])
         .await?;
     let listed = read_brokers(&body).map_err(|error| name_server.invalid(error))?;
     let wanted = if selected.is_empty() {
-        own.as_deref()
+        name_server.own_brokers().await?
     } else {
-        Some(selected)
+        Some(selected.to_vec())
     };
-    let mut names = wanted.into_iter().flatten();
+    let mut names = wanted.iter().flatten();
     if let Some(name) = names.find(|name| listed.iter().all(|it| it.name != **name)) {
         return Err(Error::NoMaster(name.clone(), name_server.address));
     }
     let mut brokers = Vec::new();
     for mut entry in listed {
-        if wanted.is_some_and(|wanted| !wanted.contains(&entry.name)) {
+        if wanted
+            .as_ref()
+            .is_some_and(|wanted| !wanted.contains(&entry.name))
+        {
             continue;
         }
         let Some(address) = entry.addresses.remove(&0) else {
@@ -142,8 +154,8 @@ pub(super) async fn discover(
         };
         let mut broker = Broker::connect(&address, access.clone()).await?;
         (broker.name, broker.cluster) = (entry.name, entry.cluster);
-        broker.is_diwan = broker.is_diwan().await?;
-        if wanted.is_some() || !broker.is_diwan {
+        broker.product = broker.identify().await?;
+        if wanted.is_some() || !broker.is_diwan() {
             broker.order_layouts.clone_from(&order_layouts);
             brokers.push(broker);
         }
@@ -172,7 +184,7 @@ impl Broker {
             name: String::new(),
             cluster: String::new(),
             address: address.to_owned(),
-            is_diwan: false,
+            product: Product::RocketMq4,
             order_layouts: Vec::new(),
             connection: connection.map_err(Error::Unconnected)?,
         })
@@ -224,23 +236,52 @@ impl Broker {
         read_body(&body).map_err(|error| self.invalid(error))
     }
 
-    /// Returns `None` if the server is RocketMQ.
+    /// Returns `None` if the server is RocketMQ 5. RocketMQ 4 would not respond.
     pub(super) async fn summary(&self) -> Result<Option<Summary>, Error> {
         let summary = self.get(name_server::code::GET_DIWAN_SUMMARY, &[]).await;
         unless(&[response::REQUEST_CODE_NOT_SUPPORTED], summary)
     }
 
-    /// Recognises Diwan without an access key, which the caller may have only for the other side.
-    /// Only Diwan serves name server requests on its broker port.
-    async fn is_diwan(&self) -> Result<bool, Error> {
-        let result = self.body(request::GET_BROKER_CLUSTER_INFO, &[]).await;
-        let rejections = [
-            response::REQUEST_CODE_NOT_SUPPORTED,
-            response::NO_PERMISSION,
-            // RocketMQ 4 reports a failed ACL check with this code.
-            response::SYSTEM_ERROR,
-        ];
-        Ok(unless(&rejections, result)?.is_some())
+    /// Returns the brokers of a Diwan name server's own cluster, or `None` for RocketMQ.
+    async fn own_brokers(&self) -> Result<Option<Vec<String>>, Error> {
+        let settings = self.properties(request::GET_NAMESRV_CONFIG).await?;
+        // Every release of RocketMQ's name server has this setting.
+        if settings.contains_key("kvConfigPath") {
+            return Ok(None);
+        }
+        Ok(self.summary().await?.map(|summary| summary.brokers))
+    }
+
+    /// Determines the product without sending RocketMQ 4 a request that it does not know.
+    async fn identify(&self) -> Result<Product, Error> {
+        match self.statistics().await {
+            Ok(statistics) => Ok(match statistics.get("brokerVersionDesc") {
+                Some(version) if version == "diwan" => Product::Diwan,
+                Some(version) if version.starts_with("V4_") => Product::RocketMq4,
+                _ => Product::RocketMq5,
+            }),
+            // The caller may have an access key only for the other side. Diwan alone serves name
+            // server requests on its broker port, and needs no key for this one. RocketMQ 4 reports
+            // a failed ACL check with another code.
+            Err(
+                denial @ Error::Broker {
+                    error:
+                        MqError::Refused {
+                            code: response::NO_PERMISSION,
+                            ..
+                        },
+                    ..
+                },
+            ) => {
+                let brokers = self.body(request::GET_BROKER_CLUSTER_INFO, &[]).await;
+                brokers.map(|_| Product::Diwan).map_err(|_| denial)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) fn is_diwan(&self) -> bool {
+        self.product == Product::Diwan
     }
 
     async fn order_layouts(&self) -> Result<Vec<String>, Error> {
@@ -270,9 +311,12 @@ impl Broker {
         self.table(request::GET_BROKER_RUNTIME_INFO, &[]).await
     }
 
-    /// Returns the broker's settings under RocketMQ's names.
-    pub(super) async fn settings(&self) -> Result<BTreeMap<String, String>, Error> {
-        let body = self.body(request::GET_BROKER_CONFIG, &[]).await?;
+    pub(super) async fn settings(&self) -> Result<Settings, Error> {
+        self.properties(request::GET_BROKER_CONFIG).await
+    }
+
+    async fn properties(&self, code: i32) -> Result<Settings, Error> {
+        let body = self.body(code, &[]).await?;
         let text = String::from_utf8_lossy(&body);
         let pairs = text.lines().filter_map(|line| line.split_once('='));
         let pairs = pairs.map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()));
@@ -286,6 +330,20 @@ impl Broker {
     pub(super) async fn groups(&self) -> Result<Groups, Error> {
         self.get(request::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, &[])
             .await
+    }
+
+    /// Returns the topics to which the connected consumers of a group subscribe.
+    pub(super) async fn consumed_topics(&self, group: &str) -> Result<Vec<String>, Error> {
+        #[derive(Default, Deserialize)]
+        #[serde(default, rename_all = "camelCase")]
+        struct Body {
+            subscription_table: BTreeMap<String, Value>,
+        }
+
+        let fields = [("consumerGroup", &group as _)];
+        let body = self.get::<Body>(request::GET_CONSUMER_CONNECTION_LIST, &fields);
+        let body = unless(&[response::CONSUMER_NOT_ONLINE], body.await)?.unwrap_or_default();
+        Ok(body.subscription_table.into_keys().collect())
     }
 
     /// Returns the first and the next offset of a queue.

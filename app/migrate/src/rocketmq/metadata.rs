@@ -7,16 +7,17 @@ use diwan_rocketmq::codes::response;
 use diwan_rocketmq::name_server::is_system_topic;
 use serde::Deserialize;
 
-use super::broker::{Broker, Group, Topic, unless};
+use super::broker::{Broker, Group, Product, Topic, unless};
+use super::settings::{Settings, retention_hours};
 use crate::Error;
 use crate::report::{Finding, State};
 
 pub(super) const MESSAGE_TYPE: &str = "message.type";
-pub(super) const DELAY_LEVELS: &str = "messageDelayLevel";
+/// The topic attribute with the retention time in hours.
+pub(super) const RESERVE_TIME: &str = "reserve.time";
 pub(super) const READ_WRITE: u32 = 6;
 const GET_ALL_MESSAGE_REQUEST_MODE: i32 = 402;
 const MESSAGE_TYPES: [&str; 5] = ["NORMAL", "FIFO", "DELAY", "TRANSACTION", "MIXED"];
-const MESSAGE_BYTES_MAX: u64 = 4 << 20;
 
 /// Returns whether an application has created a topic, and not the broker.
 pub(super) fn is_user_topic(name: &str, broker: &Broker) -> bool {
@@ -45,25 +46,41 @@ pub(super) fn is_user_group(name: &str) -> bool {
     !NAMES.contains(&name) && !PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
+/// The values of `--abandoned`, each of which is `GROUP` or `GROUP/TOPIC`.
+#[derive(Clone, Copy)]
+pub(super) struct Abandoned<'a>(pub(super) &'a [String]);
+
+impl Abandoned<'_> {
+    pub(super) fn contains(self, group: &str, topic: &str) -> bool {
+        let mut entries = self.0.iter();
+        entries.any(|entry| entry == group || entry.split_once('/') == Some((group, topic)))
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Metadata {
     pub(super) topics: BTreeMap<String, Topic>,
+    /// The longest time for which a broker keeps the messages of each topic.
+    pub(super) retention_hours: BTreeMap<String, u64>,
     pub(super) groups: BTreeMap<String, Group>,
     /// Each group with a topic in which it has an offset.
     pub(super) subscriptions: BTreeSet<(String, String)>,
     /// The settings of each broker, by broker name.
-    pub(super) settings: BTreeMap<String, BTreeMap<String, String>>,
+    pub(super) settings: BTreeMap<String, Settings>,
     /// Everything that the target will not have.
     pub(super) omissions: BTreeSet<Finding>,
+    pub(super) warnings: Vec<Finding>,
 }
 
 impl Metadata {
-    pub(super) async fn read(brokers: &[Broker]) -> Result<Self, Error> {
+    pub(super) async fn read(brokers: &[Broker], abandoned: Abandoned<'_>) -> Result<Self, Error> {
         let mut metadata = Self::default();
         for broker in brokers {
+            let settings = broker.settings().await?;
             let topics = broker.topics().await?;
             for (name, topic) in topics.configs {
                 if is_user_topic(&name, broker) {
+                    metadata.add_retention(&name, &topic, retention_hours(&settings));
                     metadata.add_topic(name, topic);
                 }
             }
@@ -87,14 +104,57 @@ impl Metadata {
             metadata
                 .subscriptions
                 .extend(broker.offsets().await?.into_keys());
-            metadata.read_request_modes(broker).await?;
-            metadata.add_settings(&broker.name, broker.settings().await?);
+            if broker.product != Product::RocketMq4 {
+                metadata.read_request_modes(broker).await?;
+            }
+            metadata.settings.insert(broker.name.clone(), settings);
         }
-        let (topics, groups) = (&metadata.topics, &metadata.groups);
-        let subscriptions = &mut metadata.subscriptions;
-        subscriptions
-            .retain(|(group, topic)| groups.contains_key(group) && topics.contains_key(topic));
+
+        metadata.subscriptions.retain(|(group, topic)| {
+            metadata.groups.contains_key(group)
+                && metadata.topics.contains_key(topic)
+                && !abandoned.contains(group, topic)
+        });
+        metadata.warn_of_idle_subscriptions(brokers).await?;
         Ok(metadata)
+    }
+
+    /// Reports the subscriptions without a connected consumer. They are still copied, because a
+    /// group that runs once a night looks the same as an abandoned one.
+    async fn warn_of_idle_subscriptions(&mut self, brokers: &[Broker]) -> Result<(), Error> {
+        let mut idle = self.subscriptions.clone();
+        for broker in brokers {
+            let groups: BTreeSet<String> = idle.iter().map(|(group, _)| group.clone()).collect();
+            for group in groups {
+                for topic in broker.consumed_topics(&group).await? {
+                    idle.remove(&(group.clone(), topic));
+                }
+            }
+        }
+
+        for (group, topic) in idle {
+            let name = format!("{group}/{topic}");
+            let state = State::Warning(format!(
+                "no consumer is connected, and Diwan keeps messages until they are consumed; \
+                 if none will return, pass --abandoned {name}"
+            ));
+            self.warnings
+                .push(Finding::new("subscription", &name, state));
+        }
+        Ok(())
+    }
+
+    /// Records a topic's retention time on one broker. RocketMQ applies `reserve.time` only to its
+    /// tiered store, so a value below the broker's own time does not shorten the retention.
+    fn add_retention(&mut self, name: &str, topic: &Topic, broker_hours: u64) {
+        let topic_hours = reserve_hours(topic).unwrap_or(broker_hours);
+        if topic_hours < broker_hours {
+            let attribute = format!("the attribute {RESERVE_TIME}={topic_hours}");
+            self.omit("topic", name, &attribute);
+        }
+
+        let longest = self.retention_hours.entry(name.to_owned()).or_default();
+        *longest = topic_hours.max(broker_hours).max(*longest);
     }
 
     fn omit(&mut self, kind: &'static str, name: &str, what: &str) {
@@ -115,7 +175,7 @@ impl Metadata {
                 (MESSAGE_TYPE, "UNSPECIFIED")
                 | ("cleanup.policy", "DELETE")
                 | ("queue.type", "SimpleCQ")
-                | ("order.brokers", _) => {}
+                | ("order.brokers" | RESERVE_TIME, _) => {}
                 _ => self.omit("topic", &name, &format!("the attribute {key}={value}")),
             }
         }
@@ -181,20 +241,6 @@ impl Metadata {
         Ok(())
     }
 
-    fn add_settings(&mut self, broker: &str, settings: BTreeMap<String, String>) {
-        let size = settings
-            .get("maxMessageSize")
-            .and_then(|it| it.parse().ok());
-        if let Some(size) = size.filter(|size: &u64| *size > MESSAGE_BYTES_MAX) {
-            let what = format!("maxMessageSize={size}; Diwan accepts up to 4 MiB");
-            self.omit("broker", broker, &what);
-        }
-        if settings.get("enableLmq").is_some_and(|it| it == "true") {
-            self.omit("broker", broker, "light message queues (enableLmq)");
-        }
-        self.settings.insert(broker.to_owned(), settings);
-    }
-
     /// Returns whether a boolean setting is on for a broker.
     pub(super) fn is_enabled(&self, broker: &Broker, setting: &str) -> bool {
         let value = self
@@ -203,6 +249,11 @@ impl Metadata {
             .and_then(|it| it.get(setting));
         value.is_some_and(|value| value == "true")
     }
+}
+
+/// Returns a topic's own retention time. The default of -1 stands for the broker's.
+pub(super) fn reserve_hours(topic: &Topic) -> Option<u64> {
+    topic.attributes.get(RESERVE_TIME)?.parse().ok()
 }
 
 /// Compares the settings that both RocketMQ and Diwan report.

@@ -9,6 +9,7 @@ mod acl;
 mod broker;
 mod metadata;
 mod plan;
+mod settings;
 mod status;
 
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ use diwan_terminal::read_text;
 
 use crate::Error;
 use crate::report::Report;
-use metadata::Metadata;
+use metadata::{Abandoned, Metadata};
 
 pub(crate) use acl::{AclFileError, fuzz as fuzz_acl};
 
@@ -52,6 +53,10 @@ pub(crate) struct RocketMqArguments {
     /// File to which the access keys are added, for the setting mq.users_file
     #[arg(long, value_name = "FILE")]
     users_file: Option<PathBuf>,
+    /// Group that no longer consumes any topic, or this one: it is not subscribed on the target,
+    /// and --status ignores its backlog; may be repeated
+    #[arg(long, value_name = "GROUP[/TOPIC]")]
+    abandoned: Vec<String>,
     /// Print what would be copied, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -80,8 +85,9 @@ pub(crate) async fn run(arguments: &RocketMqArguments) -> Result<bool, Error> {
     let (key, file) = (&arguments.from_key, &arguments.from_secret_file);
     let from_access = access(key.as_deref(), file.as_deref())?;
     let sources = broker::discover(&arguments.from, from_access, &arguments.brokers).await?;
+    let abandoned = Abandoned(&arguments.abandoned);
     if arguments.status {
-        return status::run(&sources, arguments.json).await;
+        return status::run(&sources, abandoned, arguments.json).await;
     }
     let (key, file) = (&arguments.to_key, &arguments.to_secret_file);
     let to_access = access(key.as_deref(), file.as_deref())?;
@@ -94,24 +100,25 @@ pub(crate) async fn run(arguments: &RocketMqArguments) -> Result<bool, Error> {
             return Err(Error::SameBrokerName(target.name.clone()));
         }
     }
-    let source = Metadata::read(&sources).await?;
+    let source = Metadata::read(&sources, abandoned).await?;
     let keys = acl::plan(arguments, &sources, &source).await?;
-    let steps = plan::compare(&source, &targets, arguments.overwrite).await?;
+    let steps = plan::compare(&source, &targets, abandoned, arguments.overwrite).await?;
     let mut report = Report::new(arguments.json);
     if arguments.dry_run {
         let writes = keys.writes() + steps.iter().filter(|it| it.write.is_some()).count();
         let findings = steps.into_iter().map(|step| step.finding);
         let findings = findings.chain(keys.findings());
         let findings = findings.chain(source.omissions.iter().cloned());
+        let findings = findings.chain(source.warnings.iter().cloned());
         report.preview(findings.collect(), writes);
         return Ok(true);
     }
     let mut differences = keys.apply(&mut report)?;
     plan::apply(steps, &mut report).await?;
-    let remaining = plan::compare(&source, &targets, false).await?;
+    let remaining = plan::compare(&source, &targets, abandoned, false).await?;
     differences.extend(remaining.into_iter().map(|step| step.finding));
-    for omission in &source.omissions {
-        report.print(omission.clone());
+    for finding in source.omissions.iter().chain(&source.warnings) {
+        report.print(finding.clone());
     }
     differences.extend(source.omissions.iter().cloned());
     Ok(report.conclude(differences))

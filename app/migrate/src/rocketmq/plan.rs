@@ -1,9 +1,14 @@
 //! The comparison of the old brokers' metadata with each target broker, and the resulting writes.
 
+use std::collections::BTreeSet;
+
 use diwan_rocketmq::codes::request;
 
-use super::broker::{Broker, Group, Topic};
-use super::metadata::{DELAY_LEVELS, MESSAGE_TYPE, Metadata, READ_WRITE, is_same_group};
+use super::broker::{Broker, Group, Product, Topic};
+use super::metadata::{
+    Abandoned, MESSAGE_TYPE, Metadata, READ_WRITE, RESERVE_TIME, is_same_group, reserve_hours,
+};
+use super::settings::{self, retention_hours};
 use crate::Error;
 use crate::report::{Finding, Report, State, Step};
 
@@ -30,14 +35,14 @@ enum Change<'a> {
 pub(super) async fn compare<'a>(
     source: &'a Metadata,
     targets: &'a [Broker],
+    abandoned: Abandoned<'_>,
     overwrite: bool,
 ) -> Result<Vec<Step<Write<'a>>>, Error> {
     let mut steps = Vec::new();
     for target in targets {
-        let mut add = |kind, name: &str, state: State, change| {
-            let write = state
-                .needs_copy(overwrite)
-                .then_some(Write { target, change });
+        let mut add = |kind, name: &str, state: State, change: Option<Change<'a>>| {
+            let change = change.filter(|_| state.needs_copy(overwrite));
+            let write = change.map(|change| Write { target, change });
             let name = match targets.len() {
                 1 => name.to_owned(),
                 _ => format!("{name} on {}", target.name),
@@ -45,20 +50,38 @@ pub(super) async fn compare<'a>(
             let finding = Finding::new(kind, &name, state);
             steps.push(Step { finding, write });
         };
+
+        let target_settings = target.settings().await?;
+        let default_hours = retention_hours(&target_settings);
         let topics = target.topics().await?.configs;
         for (name, wanted) in &source.topics {
+            let known = topics.get(name);
             let mut wanted = wanted.clone();
-            let state = match topics.get(name) {
-                None => State::Missing,
-                Some(known) if covers(known, &wanted) => continue,
-                Some(known) => {
-                    // Fewer read queues would hide the messages of the others.
-                    wanted.read_queue_nums = wanted.read_queue_nums.max(known.read_queue_nums);
-                    State::ChangedOnTarget
+
+            let hours = source.retention_hours.get(name).copied().unwrap_or(0);
+            if hours > known.and_then(reserve_hours).unwrap_or(default_hours) {
+                wanted
+                    .attributes
+                    .insert(RESERVE_TIME.to_owned(), hours.to_string());
+            }
+            for (key, value) in &wanted.attributes {
+                if !supports_attribute(target, key) {
+                    let state = State::Omitted(format!("the attribute {key}={value}"));
+                    add("topic", name, state, None);
                 }
-            };
-            add("topic", name, state, Change::Topic(name, wanted));
+            }
+            wanted
+                .attributes
+                .retain(|key, _| supports_attribute(target, key));
+
+            if let Some(state) = compare_topic(known, &wanted) {
+                // Fewer read queues would hide the messages of the others.
+                let read_queues = known.map_or(0, |known| known.read_queue_nums);
+                wanted.read_queue_nums = wanted.read_queue_nums.max(read_queues);
+                add("topic", name, state, Some(Change::Topic(name, wanted)));
+            }
         }
+
         let groups = target.groups().await?.configs;
         for (name, wanted) in &source.groups {
             let state = match groups.get(name) {
@@ -66,8 +89,9 @@ pub(super) async fn compare<'a>(
                 Some(known) if is_same_group(known, wanted) => continue,
                 Some(_) => State::ChangedOnTarget,
             };
-            add("group", name, state, Change::Group(wanted));
+            add("group", name, state, Some(Change::Group(wanted)));
         }
+
         let offsets = target.offsets().await?;
         for subscription @ (group, topic) in &source.subscriptions {
             let config = topics.get(topic).or(source.topics.get(topic));
@@ -82,12 +106,58 @@ pub(super) async fn compare<'a>(
                     queues,
                 };
                 let name = format!("{group}/{topic}");
-                add("subscription", &name, State::Missing, change);
+                add("subscription", &name, State::Missing, Some(change));
             }
         }
-        steps.extend(compare_delay_levels(source, target).await?);
+        for (group, topic) in offsets.keys() {
+            if target.is_diwan() && abandoned.contains(group, topic) {
+                let state = State::Failed(format!(
+                    "it is abandoned, but already has offsets on the target, which block \
+                     retention; `diwan mq group delete {group}` removes all offsets of the group"
+                ));
+                add("subscription", &format!("{group}/{topic}"), state, None);
+            }
+        }
+
+        let comparison = settings::Target {
+            settings: &target_settings,
+            is_diwan: target.is_diwan(),
+        };
+        let findings = source
+            .settings
+            .values()
+            .flat_map(|settings| comparison.compare(settings));
+        for finding in findings.collect::<BTreeSet<_>>() {
+            add(finding.kind, &finding.name, finding.state, None);
+        }
     }
     Ok(steps)
+}
+
+fn supports_attribute(target: &Broker, key: &str) -> bool {
+    match target.product {
+        Product::RocketMq4 => false,
+        // A broker without a tiered store rejects a topic with this attribute.
+        Product::RocketMq5 => key != RESERVE_TIME,
+        Product::Diwan => true,
+    }
+}
+
+/// Returns `None` if the target's topic needs no change. `wanted` has a retention time only if the
+/// target's is too short.
+fn compare_topic(known: Option<&Topic>, wanted: &Topic) -> Option<State> {
+    let Some(known) = known else {
+        return Some(State::Missing);
+    };
+    if !covers(known, wanted) {
+        return Some(State::ChangedOnTarget);
+    }
+
+    match (reserve_hours(wanted), reserve_hours(known)) {
+        (None, _) => None,
+        (Some(_), None) => Some(State::Outdated),
+        (Some(_), Some(_)) => Some(State::ChangedOnTarget),
+    }
 }
 
 fn covers(known: &Topic, wanted: &Topic) -> bool {
@@ -96,45 +166,6 @@ fn covers(known: &Topic, wanted: &Topic) -> bool {
         && known.write_queue_nums == wanted.write_queue_nums
         && (known.perm & READ_WRITE, known.order) == (wanted.perm, wanted.order)
         && (kind.is_none() || kind == known.attributes.get(MESSAGE_TYPE))
-}
-
-/// Returns the delay of each level in seconds, or `None` for a malformed level. Diwan reports each
-/// delay in its largest unit, so equal tables may be spelled differently.
-fn delays_s(levels: &str) -> Vec<Option<u64>> {
-    const UNITS: [(char, u64); 4] = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
-    let delay_s = |level: &str| {
-        UNITS.iter().find_map(|(unit, unit_s)| {
-            let number: u32 = level.strip_suffix(*unit)?.parse().ok()?;
-            Some(u64::from(number) * unit_s)
-        })
-    };
-    levels.split_whitespace().map(delay_s).collect()
-}
-
-/// Reports a different table of delay levels, with which messages would get other delays.
-async fn compare_delay_levels<W>(
-    source: &Metadata,
-    target: &Broker,
-) -> Result<Option<Step<W>>, Error> {
-    let known = target.settings().await?.remove(DELAY_LEVELS);
-    let known = known.unwrap_or_default();
-    let mut wanted = source
-        .settings
-        .values()
-        .filter_map(|it| it.get(DELAY_LEVELS));
-    let wanted = wanted.find(|it| delays_s(it) != delays_s(&known));
-    let key = if target.is_diwan {
-        "mq.delay_levels"
-    } else {
-        DELAY_LEVELS
-    };
-    Ok(wanted.map(|wanted| {
-        let state = State::Failed(format!("set {key} = {wanted:?} on the target"));
-        Step {
-            finding: Finding::new("setting", &DELAY_LEVELS, state),
-            write: None,
-        }
-    }))
 }
 
 pub(super) async fn apply(steps: Vec<Step<Write<'_>>>, report: &mut Report) -> Result<(), Error> {
@@ -150,9 +181,9 @@ impl Change<'_> {
     async fn apply(self, target: &Broker) -> Result<(), Error> {
         match self {
             Self::Topic(name, topic) => {
-                let kind = topic.attributes.get(MESSAGE_TYPE);
-                let attributes =
-                    kind.map_or(String::new(), |kind| format!("+{MESSAGE_TYPE}={kind}"));
+                let changes = topic.attributes.iter();
+                let changes = changes.map(|(key, value)| format!("+{key}={value}"));
+                let attributes = changes.collect::<Vec<_>>().join(",");
                 let fields = [
                     ("topic", &name as _),
                     ("defaultTopic", &"TBW102" as _),
@@ -193,17 +224,5 @@ impl Change<'_> {
             }
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::delays_s;
-
-    #[test]
-    fn delay_levels_are_compared_by_duration() {
-        assert_eq!(delays_s("1s  60s 24h"), delays_s("1s 1m 1d"));
-        assert_ne!(delays_s("1s 1m"), delays_s("1s 1h"));
-        assert_ne!(delays_s("1s"), delays_s("1s 1"));
     }
 }

@@ -15,7 +15,8 @@ use futures_util::future::try_join_all;
 use serde::Serialize;
 
 use super::broker::{Broker, Offsets, Topics};
-use super::metadata::{DELAY_LEVELS, is_user_group, is_user_topic};
+use super::metadata::{Abandoned, is_user_group, is_user_topic};
+use super::settings::DELAY_LEVELS;
 use crate::Error;
 
 const WRITABLE: u32 = 2;
@@ -26,6 +27,8 @@ const UNDECIDED_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 /// Prefix of the topic in which RocketMQ tracks popped messages until they are acknowledged.
 const REVIVE_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
 const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
+/// Suffix of the group name under which RocketMQ 5 tracks broadcasting consumers.
+const BROADCAST_SUFFIX: &str = "@broadcast";
 /// Time for which a broker must store nothing to count as idle. A message that moves from a timer
 /// or a transaction into a queue is in none of the figures for a moment.
 const QUIET: Duration = Duration::from_secs(1);
@@ -62,11 +65,17 @@ struct Unconsumed {
     /// `None` if no group has an offset in the topic.
     group: Option<String>,
     messages: u64,
+    /// Whether the group is abandoned or deleted, so that the figures omit these messages.
+    ignored: bool,
 }
 
 /// Prints the status of each broker. Returns whether all of them can be stopped.
-pub(super) async fn run(brokers: &[Broker], json: bool) -> Result<bool, Error> {
-    let all = try_join_all(brokers.iter().map(read)).await?;
+pub(super) async fn run(
+    brokers: &[Broker],
+    abandoned: Abandoned<'_>,
+    json: bool,
+) -> Result<bool, Error> {
+    let all = try_join_all(brokers.iter().map(|broker| read(broker, abandoned))).await?;
     let is_drained = all.iter().all(|status| status.drained);
     if json {
         for status in &all {
@@ -108,6 +117,10 @@ impl Status {
         let unconsumed = self.unconsumed.iter().map(|it| {
             let messages = diwan_terminal::plural(it.messages, "message");
             match &it.group {
+                Some(group) if it.ignored => format!(
+                    "ignored {messages} in {} of the abandoned or deleted group {group}",
+                    it.topic
+                ),
                 Some(group) => format!("group {group} has {messages} left in {}", it.topic),
                 None => format!("{} has {messages} and no group with an offset", it.topic),
             }
@@ -121,7 +134,7 @@ impl Status {
     }
 }
 
-async fn read(broker: &Broker) -> Result<Status, Error> {
+async fn read(broker: &Broker, abandoned: Abandoned<'_>) -> Result<Status, Error> {
     let mut status = Status {
         broker: broker.name.clone(),
         ..Status::default()
@@ -146,7 +159,7 @@ async fn read(broker: &Broker) -> Result<Status, Error> {
         let is_on = |key: &&str| settings.get(*key).is_some_and(|value| value == "true");
         status.uncounted = UNCOUNTED.into_iter().filter(is_on).collect();
     }
-    count_unconsumed(broker, &topics, &offsets, &mut status).await?;
+    count_unconsumed(broker, &topics, &offsets, abandoned, &mut status).await?;
     tokio::time::sleep(QUIET).await;
     status.active = position(broker).await? != before;
     let is_empty = status.figures() == [0; 4] && status.uncounted.is_empty();
@@ -155,7 +168,7 @@ async fn read(broker: &Broker) -> Result<Status, Error> {
 }
 
 async fn summary(broker: &Broker) -> Result<Option<diwan_rocketmq::name_server::Summary>, Error> {
-    if broker.is_diwan {
+    if broker.is_diwan() {
         broker.summary().await
     } else {
         Ok(None)
@@ -222,8 +235,16 @@ async fn count_unconsumed(
     broker: &Broker,
     topics: &Topics,
     offsets: &Offsets,
+    abandoned: Abandoned<'_>,
     status: &mut Status,
 ) -> Result<(), Error> {
+    // RocketMQ keeps the offsets of a deleted group by default, and release 4.4 always does.
+    let groups = broker.groups().await?.configs;
+    let is_ignored = |group: &str, topic: &str| {
+        let group = group.strip_suffix(BROADCAST_SUFFIX).unwrap_or(group);
+        is_user_group(group) && (abandoned.contains(group, topic) || !groups.contains_key(group))
+    };
+
     let mut readers = BTreeMap::<&str, Vec<_>>::new();
     for ((group, topic), queues) in offsets {
         if is_user_group(group) || group == REVIVE_GROUP {
@@ -253,9 +274,14 @@ async fn count_unconsumed(
             let queues = (0..).zip(&bounds);
             let queues = queues.map(|(queue, bounds)| remaining(*bounds, offsets, queue));
             let messages = queues.fold(0, u64::saturating_add);
-            if is_retry {
+            let ignored = match (group, topic.strip_prefix("%RETRY%")) {
+                (Some(group), _) => is_ignored(group, topic),
+                (None, owner) => owner.is_some_and(|owner| abandoned.contains(owner, topic)),
+            };
+
+            if is_retry && !ignored {
                 status.retries = status.retries.saturating_add(messages);
-            } else if group.is_some() {
+            } else if group.is_some() && !ignored {
                 status.backlog = status.backlog.saturating_add(messages);
             }
             if messages > 0 {
@@ -263,6 +289,7 @@ async fn count_unconsumed(
                     topic: topic.clone(),
                     group: group.cloned(),
                     messages,
+                    ignored,
                 });
             }
         }

@@ -63,7 +63,7 @@ pub(super) async fn plan(
         if !source.is_enabled(broker, "authenticationEnabled") {
             continue;
         }
-        if broker.is_diwan {
+        if broker.is_diwan() {
             let what = "the access keys, because Diwan does not return their secrets";
             plan.report("ACL of", &broker.name, State::Omitted(what.to_owned()));
         } else {
