@@ -9,6 +9,7 @@
 
   <properties>
     <rocketmq.version>5.5.0</rocketmq.version>
+    <libraries>lib</libraries>
   </properties>
 
   <dependencies>
@@ -27,7 +28,7 @@
             <phase>package</phase>
             <goals><goal>copy-dependencies</goal></goals>
             <configuration>
-              <outputDirectory>${project.build.directory}/lib</outputDirectory>
+              <outputDirectory>${project.build.directory}/${libraries}</outputDirectory>
               <includeScope>runtime</includeScope>
             </configuration>
           </execution>

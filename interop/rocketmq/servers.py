@@ -19,8 +19,15 @@ OWN_TOPIC = "own-topic"
 OWN_GROUP = "own-group"
 START_TIMEOUT_S = 300
 
+# Release 4.4 ignores the default permissions, even of an administrator, so the names that migrate.py uses are listed.
 ACL_FILE = f"""accounts:
-- {{accessKey: {ADMIN}, secretKey: {SECRET}, admin: true}}
+- accessKey: {ADMIN}
+  secretKey: {SECRET}
+  admin: true
+  defaultTopicPerm: PUB|SUB
+  defaultGroupPerm: PUB|SUB
+  topicPerms: ["orders=PUB|SUB", "invoices=PUB|SUB"]
+  groupPerms: ["billing=SUB", "retired=SUB", "deleted=SUB", "archive=SUB"]
 - accessKey: {APPLICATION}
   secretKey: {SECRET}
   defaultTopicPerm: DENY

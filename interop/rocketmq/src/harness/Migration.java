@@ -3,6 +3,7 @@ package harness;
 import static harness.Check.await;
 import static harness.Check.expect;
 
+import java.lang.reflect.Method;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -36,17 +37,20 @@ import org.apache.rocketmq.remoting.RPCHook;
  * Sends and consumes messages of every kind while interop/check-mq-migration replaces the broker.
  *
  * <p>The script controls it with files in --control: "pause" stops the ordered producer, which confirms with
- * "NAME.paused", and "stop" ends the run. The topics and groups are NAME-mixed and NAME-ordered.
+ * "NAME.paused", and "stop" ends the run. The topics and groups are NAME-mixed and NAME-ordered. The group
+ * NAME-broadcast also reads NAME-mixed.
  */
 public final class Migration {
     private static final List<String> KINDS = List.of("normal", "ordered", "level", "timer", "transaction", "retried");
     private static final int ORDER_KEYS = 5;
+    private static final int BROADCAST_WARM_UP_MESSAGES = 200;
     /** Client 5.5 fails to start if its first route query fails. The default of 3 s is short on a loaded host. */
     private static final int REQUEST_TIMEOUT_MS = 30_000;
 
     /** The broker that has acknowledged each message. A body is "KIND NUMBER". */
     private final Map<String, String> acknowledged = new ConcurrentHashMap<>();
     private final Set<String> consumed = ConcurrentHashMap.newKeySet();
+    private final Set<String> broadcast = ConcurrentHashMap.newKeySet();
     private final Map<Integer, Integer> lastOfKey = new ConcurrentHashMap<>();
     private final Set<String> violations = ConcurrentHashMap.newKeySet();
     private final AtomicInteger duplicates = new AtomicInteger();
@@ -74,11 +78,15 @@ public final class Migration {
     private String run() throws Exception {
         startProducer();
         startConsumers();
+        startBroadcastConsumer();
         List<Thread> threads = new ArrayList<>();
         KINDS.forEach(kind -> threads.add(new Thread(() -> produce(kind))));
         threads.forEach(Thread::start);
         await(120, () -> KINDS.stream().allMatch(kind -> consumed.stream().anyMatch(it -> it.startsWith(kind))),
             () -> "not every kind of message arrived before the migration");
+        // A broadcasting consumer starts at the end of each queue, so it need not receive the messages up to here.
+        await(120, () -> broadcast.size() > BROADCAST_WARM_UP_MESSAGES, () -> "the broadcasting consumer did not start");
+        broadcast.addAll(acknowledged.keySet());
         Files.writeString(control.resolve(name + ".running"), "");
         for (Thread thread : threads) {
             thread.join();
@@ -98,6 +106,9 @@ public final class Migration {
         acknowledged.forEach((body, broker) -> {
             if (!consumed.contains(body) && !isRolledBack(body)) {
                 lost.add(body + " on " + broker);
+            }
+            if (body.startsWith("normal") && !broadcast.contains(body)) {
+                lost.add("broadcast of " + body + " on " + broker);
             }
         });
         return lost;
@@ -170,6 +181,21 @@ public final class Migration {
             return ConsumeOrderlyStatus.SUCCESS;
         });
         ordered.start();
+    }
+
+    private void startBroadcastConsumer() throws Exception {
+        DefaultMQPushConsumer consumer = consumer(name + "-mixed");
+        consumer.setConsumerGroup(name + "-broadcast");
+        // The enum MessageModel is in different packages in the clients 4 and 5.
+        Class<?> model = consumer.getMessageModel().getClass();
+        Method setModel = DefaultMQPushConsumer.class.getMethod("setMessageModel", model);
+        setModel.invoke(consumer, model.getField("BROADCASTING").get(null));
+
+        consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
+            messages.forEach(message -> broadcast.add(body(message)));
+            return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
+        });
+        consumer.start();
     }
 
     /** Records a delivery, and returns whether it is the first one. */
