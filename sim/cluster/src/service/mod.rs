@@ -20,6 +20,8 @@ use crate::{Counts, Random, Report, Violation};
 const SECOND_US: u64 = 1_000_000;
 /// Interval at which the timers of the service are polled.
 const TICK_US: u64 = SECOND_US / 20;
+/// Maximum interval between polls. The log's time stands still until a new leader proposes.
+const IDLE_US_MAX: u64 = 60 * SECOND_US;
 /// Time after the fault phase within which all work must finish.
 const END_US: u64 = 24 * 3_600 * SECOND_US;
 /// Maximum size of a clock jump in either direction.
@@ -326,18 +328,35 @@ impl<P: Script> Simulation<P> {
     fn tick(&mut self, script: &mut P) {
         let due = self.group.shared().map(|state| state.lock().due());
         let now_us = self.now_us.max(self.group.leader_time(self.now_us).0);
-        let is_idle = !self.is_faulty() && self.events.is_empty();
-
-        let mut ticks = 1;
         match due {
             // No timer is pending, and no more commands can arrive.
-            Some(None) if is_idle => return,
+            Some(None) if self.is_idle() => return,
             Some(Some(due)) if due.0 <= now_us => self.submit(script, P::Service::tick()),
-            // Nothing can happen before the timer is due, which may take minutes.
-            Some(Some(due)) if is_idle => ticks = ((due.0 - now_us).min(END_US) / TICK_US).max(1),
             _ => {}
         }
+
+        let ticks = self.idle_ticks().max(1);
         self.after(ticks * TICK_US, Event::Tick);
+    }
+
+    fn is_idle(&self) -> bool {
+        !self.is_faulty() && self.events.is_empty()
+    }
+
+    /// Returns the number of ticks in which nothing can happen. The next timer may take minutes.
+    fn idle_ticks(&mut self) -> u64 {
+        if self.is_idle() {
+            self.on_signals();
+        }
+        if !self.is_idle() {
+            return 0;
+        }
+
+        let due = self.group.shared().and_then(|state| state.lock().due());
+        let log_us = self.group.leader_time(self.now_us).0;
+        due.map_or(0, |due| {
+            due.0.saturating_sub(log_us).min(IDLE_US_MAX) / TICK_US
+        })
     }
 
     /// Schedules the effects that the leader's state machine requested.
