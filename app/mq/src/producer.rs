@@ -132,8 +132,8 @@ impl Producer {
         Ok(())
     }
 
-    /// Sends a message and waits until it is stored. Retries reuse the message ID, so that a lost
-    /// response does not create a second message.
+    /// Sends a message and waits until it is stored. A retry after a lost response can store the
+    /// message twice. Both copies have the same message ID.
     ///
     /// # Errors
     ///

@@ -127,11 +127,6 @@ fn an_operator_sees_what_clients_send_and_a_restart_keeps_it() {
         (sent.code, sent.fields.get("queueOffset")),
         (response::SUCCESS, Some("1"))
     );
-    // A retry on another connection, as after a lost response, gets the same message ID.
-    let (again, _) = queue
-        .connect()
-        .ask(code::SEND_MESSAGE_V2, &SEND, b"order 18");
-    assert_eq!(again.fields.get("msgId"), sent.fields.get("msgId"));
 
     let all = queue.mq(&["tail", "orders", "--once", "--from", "2020-01-01T00:00:00Z"]);
     let lines: Vec<&str> = all.lines().collect();

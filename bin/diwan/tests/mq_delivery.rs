@@ -1,5 +1,6 @@
-//! An acknowledged message is delivered: it is neither deduplicated by mistake nor skipped.
+//! An acknowledged message is delivered: it is neither dropped as a duplicate nor skipped.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use diwan_rocketmq::codes::{request as code, response};
@@ -35,26 +36,15 @@ fn commit(client: &mut Client, offset: &str) {
 }
 
 #[test]
-fn only_a_retry_by_the_same_producer_with_the_same_properties_is_deduplicated() {
-    let (_root, queue, _) = with_orders();
-    let original = "UNIQ_KEY\u{1}u\u{2}TAGS\u{1}paid\u{2}";
-    for (producer, properties, is_retry) in [
-        ("shop", "TAGS\u{1}paid\u{2}UNIQ_KEY\u{1}u\u{2}", true),
-        ("shop", "UNIQ_KEY\u{1}u\u{2}TAGS\u{1}ship\u{2}", false),
-        ("billing", original, false),
-    ] {
-        let first = send(
-            &mut queue.connect(),
-            &[("a", "shop"), ("i", original)],
-            b"order",
-        );
-        let second = send(
-            &mut queue.connect(),
-            &[("a", producer), ("i", properties)],
-            b"order",
-        );
-        assert_eq!(first == second, is_retry, "{producer} {properties:?}");
-    }
+fn a_message_that_is_sent_again_is_stored_again() {
+    let (_root, queue, mut client) = with_orders();
+
+    let positions = BTreeSet::from([
+        send(&mut client, &[], b"order"),
+        send(&mut client, &[], b"order"),
+        send(&mut queue.connect(), &[], b"order"),
+    ]);
+    assert_eq!(positions.len(), 3);
 }
 
 #[test]

@@ -65,15 +65,26 @@ fn wait_for_success(
     })
 }
 
-/// Sends one message per number. The unique ID keeps a repeated send from being stored twice.
+/// Sends one message per number. Each number is the offset of its message in queue 0.
 pub fn send(node: &Node, numbers: std::ops::Range<u16>) {
     let mut client = connect(node);
     for number in numbers {
         let properties = format!("UNIQ_KEY\u{1}{number:032X}\u{2}KEYS\u{1}key{number}\u{2}");
         let fields = with(&SEND, &[("i", &properties)]);
         let body = vec![number as u8; BODY_BYTES];
-        wait_for_success(&mut client, code::SEND_MESSAGE_V2, &fields, &body);
+        eventually("the message is stored", || {
+            let (sent, _) = client.ask(code::SEND_MESSAGE_V2, &fields, &body);
+            // A send whose outcome is unknown may have been stored, and a retry would duplicate it.
+            let is_stored = sent.code == response::SUCCESS || has_offset(&mut client, number);
+            is_stored.then_some(()).ok_or(sent.remark)
+        });
     }
+}
+
+fn has_offset(client: &mut Client, offset: u16) -> bool {
+    let offset = offset.to_string();
+    let (pulled, _) = client.ask(code::PULL_MESSAGE, &pull(&offset, "0"), b"");
+    pulled.code == response::SUCCESS
 }
 
 pub fn assert_has(node: &Node, count: u8) {

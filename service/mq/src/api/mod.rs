@@ -137,8 +137,6 @@ pub struct Settings {
     pub tier_local_bytes: u64,
     /// Schedule of transaction checks.
     pub checks: Checks,
-    /// Whether retried sends are deduplicated.
-    pub send_once: bool,
     /// Access keys and their permissions. If there are none, authentication is disabled.
     pub users: Users,
 }

@@ -244,7 +244,6 @@ impl Messages {
 
     /// Builds the command that stores a message in a topic with `queues` write queues.
     fn put(&self, message: Outgoing, queues: u32) -> Put {
-        let unique = message.unique().filter(|_| self.0.settings.send_once);
         let Outgoing {
             topic, properties, ..
         } = message;
@@ -263,7 +262,9 @@ impl Messages {
             check_after_s: immunity
                 .and_then(|seconds| seconds.parse().ok())
                 .unwrap_or(0),
-            unique,
+            // A repeated ID does not prove a retry, because applications also send one message
+            // object several times. The host never resubmits a command that may have been applied.
+            unique: None,
             content: Content::New(NewMessage {
                 flag: message.flag,
                 sys_flag: message.sys_flag,

@@ -128,7 +128,7 @@ role_section! { mq: Config {
     drop_unconsumed: bool = false,
     /// keep expired messages that no group reads, including dead letters
     keep_unread: bool = false,
-    /// deduplicate messages that a producer sends again after a lost response
+    /// no effect; every send is stored, including a producer's retry
     send_once: bool = true,
     /// file with one access key per line: the key, its secret and its permissions
     users_file: Option<PathBuf> = None,
@@ -320,7 +320,6 @@ impl Queue {
                 every_ms: table.transaction_check_every_ms,
                 ..Checks::default()
             },
-            send_once: table.send_once,
             users: self.users.clone(),
         };
         let tier = self

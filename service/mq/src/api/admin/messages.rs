@@ -56,8 +56,6 @@ pub(super) async fn send(messages: Messages, call: Call) -> Reply<SentMessage> {
         body: new.body.into(),
         due: new.delay_ms.map_or(DeliveryTime::Now, DeliveryTime::After),
         is_half: false,
-        repeatable: None,
-        producer: 0,
     });
     let sent = sent.await?;
     Ok(Json(SentMessage {

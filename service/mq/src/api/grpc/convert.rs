@@ -9,7 +9,7 @@ use diwan_rocketmq::{Compression, OffsetId, Properties, check_topic, key, sys_fl
 
 use super::clients::Client;
 use super::{namespace, status};
-use crate::api::message::{BODY_BYTES_MAX, Outgoing, PROPERTIES_BYTES_MAX, unique_id};
+use crate::api::message::{BODY_BYTES_MAX, Outgoing, PROPERTIES_BYTES_MAX};
 use crate::api::{Delivered, Messages};
 use crate::state::{DeliveryTime, Name, checksum};
 
@@ -222,9 +222,6 @@ pub(super) fn from_proto(
     if is_half {
         flags |= sys_flag::PREPARED;
     }
-    // gRPC clients assign a new ID to each message that they send, so a repeated ID indicates a
-    // retry.
-    let id = properties.get(key::UNIQUE_ID).filter(|id| !id.is_empty());
     Ok(Outgoing {
         topic,
         // Ignore the requested queue, because some clients always name the first one.
@@ -234,8 +231,6 @@ pub(super) fn from_proto(
         born_ms: system.born_timestamp.map_or(now_ms, |at| at.ms()),
         born_host: client.peer,
         reconsume_times: 0,
-        repeatable: id.map(unique_id),
-        producer: checksum(&client.id),
         properties,
         body: message.body,
         due,

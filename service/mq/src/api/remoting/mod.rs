@@ -5,7 +5,6 @@ mod admin;
 mod assignment;
 mod claim;
 mod consumer_requests;
-mod deduplication;
 mod members;
 mod name_server;
 mod offsets;

@@ -4,20 +4,17 @@ use std::fmt::Write as _;
 
 use diwan_rocketmq::codes::{request as code, response};
 use diwan_rocketmq::{OffsetId, Properties, batch as read_batch, check_topic, key, sys_flag};
-use tokio::time::Instant;
 
 use super::request::{Outcome, Reply, Request, invalid};
 use super::session::Peer;
 use crate::api::delay;
-use crate::api::message::{BODY_BYTES_MAX, Outgoing, PROPERTIES_BYTES_MAX, REGION, unique_id};
+use crate::api::message::{BODY_BYTES_MAX, Outgoing, PROPERTIES_BYTES_MAX, REGION};
 use crate::api::produce::SendResult;
-use crate::state::{DeliveryTime, Name, checksum, dead_topic};
+use crate::state::{DeliveryTime, Name, dead_topic};
 
 /// Header of a send request. Version 1 uses full field names, and version 2 uses single letters.
 struct Header {
     topic: Name,
-    /// The checksum of the producer group.
-    producer: u32,
     queue: i32,
     sys_flag: i32,
     born_ms: u64,
@@ -35,10 +32,8 @@ impl Header {
         let name = |long, letter| if short { letter } else { long };
         let topic = request.name(name("topic", "b"))?;
         check_topic(&topic).map_err(invalid)?;
-        let producer = request.command.fields.get(name("producerGroup", "a"));
         Ok(Self {
             topic,
-            producer: checksum(producer.unwrap_or_default()),
             queue: request.number(name("queueId", "e"))?,
             sys_flag: request.number_or(name("sysFlag", "f"), 0)?,
             born_ms: request.number_or(name("bornTimestamp", "g"), 0)?,
@@ -63,7 +58,6 @@ fn message(
     flag: i32,
     properties: &str,
     body: bytes::Bytes,
-    now: Instant,
 ) -> Result<Outgoing, Reply> {
     if body.is_empty() || body.len() > BODY_BYTES_MAX || properties.len() > PROPERTIES_BYTES_MAX {
         let why = format!(
@@ -75,9 +69,6 @@ fn message(
         return Err(Reply::new(response::MESSAGE_ILLEGAL, why));
     }
     let properties = Properties::read(properties);
-    let id = properties.get(key::UNIQUE_ID).filter(|id| !id.is_empty());
-    let mut sends = peer.sends.borrow_mut();
-    let repeatable = id.map(unique_id).filter(|id| sends.begin(*id, now));
     let is_half = properties.get(key::TRANSACTION) == Some("true")
         || header.sys_flag & sys_flag::TRANSACTION == sys_flag::PREPARED;
     Ok(Outgoing {
@@ -96,27 +87,19 @@ fn message(
         is_half,
         properties,
         body,
-        repeatable,
-        producer: header.producer,
     })
 }
 
 /// Stores messages for one topic. Returns their results and their comma-separated unique IDs.
 async fn store(peer: &Peer, messages: Vec<Outgoing>) -> Result<(Vec<SendResult>, String), Reply> {
-    let (mut ids, mut tracked) = (String::new(), Vec::with_capacity(messages.len()));
+    let mut ids = String::new();
     for message in &messages {
         let id = message.properties.get(key::UNIQUE_ID).unwrap_or_default();
         ids.extend([id, ","]);
-        if !id.is_empty() {
-            tracked.push(message.repeatable.unwrap_or_else(|| unique_id(id)));
-        }
     }
     ids.pop();
+
     let sent = peer.messages.send_all_by(messages, &peer.gatherer).await?;
-    let (mut sends, now) = (peer.sends.borrow_mut(), Instant::now());
-    for id in tracked {
-        sends.end(id, now);
-    }
     Ok((sent, ids))
 }
 
@@ -172,14 +155,7 @@ pub(super) async fn one(peer: &Peer, request: &Request) -> Outcome {
         return Box::pin(batch(peer, request)).await;
     }
     let body = request.body.clone();
-    let mut message = message(
-        peer,
-        &header,
-        header.flag,
-        properties(request),
-        body,
-        Instant::now(),
-    )?;
+    let mut message = message(peer, &header, header.flag, properties(request), body)?;
     if let Some(dead) = given_up(peer, &header) {
         (message.topic, message.queue, message.due) = (dead, Some(0), DeliveryTime::Now);
         // Reset the count, so that the message gets all its retries again if an operator resends
@@ -212,7 +188,7 @@ pub(super) async fn batch(peer: &Peer, request: &Request) -> Outcome {
     if header.queue < 0 {
         header.queue = 0;
     }
-    let (mut messages, now) = (Vec::with_capacity(parts.len()), Instant::now());
+    let mut messages = Vec::with_capacity(parts.len());
     for (flag, body, properties) in parts {
         let message = message(
             peer,
@@ -220,7 +196,6 @@ pub(super) async fn batch(peer: &Peer, request: &Request) -> Outcome {
             flag,
             properties,
             request.body.slice_ref(body),
-            now,
         )?;
         if message.is_half || message.due != DeliveryTime::Now {
             return Err(Reply::new(

@@ -16,7 +16,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::deduplication::RecentSends;
 use super::request::{Reply, Request};
 use super::{answer, members};
 use crate::api::Messages;
@@ -36,7 +35,6 @@ pub(super) struct Peer {
     pub(super) gatherer: Rc<Gatherer>,
     pub(super) connection: Rc<Connection>,
     pub(super) link: Arc<Link>,
-    pub(super) sends: RefCell<RecentSends>,
     /// Server requests that await the client's response, by request ID (`opaque`).
     pending: RefCell<HashMap<i32, oneshot::Sender<(Command, Bytes)>>>,
     next_opaque: Cell<i32>,
@@ -69,7 +67,6 @@ impl RemotingSession {
             gatherer,
             connection,
             link: Arc::new(link),
-            sends: RefCell::default(),
             pending: RefCell::default(),
             next_opaque: Cell::new(1),
         });
