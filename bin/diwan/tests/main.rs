@@ -28,6 +28,7 @@ mod log;
 mod metrics;
 mod migrate;
 mod mq;
+mod mq_batches;
 mod mq_compatibility;
 mod mq_delivery;
 mod mq_federation;

@@ -6,8 +6,8 @@ use diwan_rocketmq::proto::{
     AckMessageEntry, AckMessageRequest, ChangeInvisibleDurationRequest, Code,
     Duration as ProtoDuration, EndTransactionRequest, FilterExpression, FilterType, Message,
     MessageQueue, NotifyClientTerminationRequest, PubSub, RecallMessageRequest,
-    ReceiveMessageRequest, Resource, SERVICE, SendMessageRequest, SendMessageResponse, Settings,
-    StatusResponse, Subscription, SubscriptionEntry, SystemProperties, Telemetry, TelemetryCommand,
+    ReceiveMessageRequest, Resource, SERVICE, SendMessageRequest, Settings, StatusResponse,
+    Subscription, SubscriptionEntry, SystemProperties, Telemetry, TelemetryCommand,
 };
 use diwan_testkit::wait_timeout;
 use http_body_util::{BodyExt as _, Full};
@@ -44,6 +44,20 @@ pub async fn call(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, i32
     (status, first.map_or(0, |first| first.status.unwrap().code))
 }
 
+/// Calls a method on a new connection, and returns the first message of the response.
+pub fn unary<R: prost::Message + Default>(
+    address: &str,
+    method: &str,
+    request: &impl prost::Message,
+) -> R {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let (_, response) = runtime.block_on(async {
+        let mut client = connect(address).await;
+        ask(&mut client, method, frame(&request.encode_to_vec())).await
+    });
+    R::decode(response.unwrap()).unwrap()
+}
+
 /// Returns the gRPC status of a call and its first message.
 async fn ask(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, Option<Bytes>) {
     let (status, messages) = stream(client, method, body).await;
@@ -76,7 +90,7 @@ pub async fn stream(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, V
     (status, messages)
 }
 
-fn resource(name: &str) -> Option<Resource> {
+pub fn resource(name: &str) -> Option<Resource> {
     Some(Resource {
         resource_namespace: String::new(),
         name: name.to_owned(),
@@ -299,34 +313,6 @@ fn invalid_filters_are_rejected() {
             "the message is still there"
         );
     });
-}
-
-#[test]
-fn each_message_of_a_request_has_an_answer_of_its_own() {
-    let root = tempfile::tempdir().unwrap();
-    let queue = start(root.path());
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    let sent = runtime.block_on(async {
-        let mut client = connect(&queue.grpc).await;
-        let body = || b"order".to_vec();
-        let messages = vec![
-            message("orders", "1", body()),
-            message("orders", "2", body()),
-            message("orders", "", body()),
-            message("invoices", "3", body()),
-            message("orders", "4", body()),
-        ];
-        let request = SendMessageRequest { messages }.encode_to_vec();
-        ask(&mut client, "SendMessage", frame(&request)).await
-    });
-    let answer = SendMessageResponse::decode(sent.1.unwrap()).unwrap();
-    let said = answer.entries.iter();
-    let said = said.map(|entry| (&*entry.message_id, entry.status.as_ref().unwrap().code));
-    let ok = Code::Ok.into();
-    let refused = Code::IllegalMessageId.into();
-    let expected = [("1", ok), ("2", ok), ("", refused), ("3", ok), ("4", ok)];
-    assert_eq!(said.collect::<Vec<_>>(), expected);
-    assert_eq!(answer.status.unwrap().code, refused);
 }
 
 /// A client's termination notice renews its messages for zero time. This immediately reveals the

@@ -5,6 +5,7 @@
 
 mod access;
 mod admin;
+mod batch;
 mod check;
 mod clients;
 mod delay;

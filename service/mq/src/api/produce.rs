@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use diwan_rocketmq::{Properties, key};
-use diwan_service_host::{Early, Service as _, SubmitError};
+use diwan_service_host::{Early, SubmitError};
 use tokio::time::Instant;
 
+use super::batch::Batch;
 use super::message::Outgoing;
 use super::{ChangeError, Messages, SUBMIT_TIMEOUT, changed, route};
 use crate::state::{
-    Broker, Command, CommandResult, Content, DeliveryTime, Name, NewMessage, Put, QUEUES_MAX,
-    Rejection, Stored, checksum, key_checksum,
+    Command, CommandResult, Content, DeliveryTime, Name, NewMessage, Put, QUEUES_MAX, Rejection,
+    Stored, checksum, key_checksum,
 };
 
 /// Maximum number of indexed keys per message. A trace message has the ID and the keys of every
@@ -63,41 +64,36 @@ impl Messages {
     ///
     /// The message was not stored, or the outcome is unknown.
     pub(super) async fn send(&self, message: Outgoing) -> Result<SendResult, ChangeError> {
-        let sent = self.send_all(vec![message]).await?;
+        let sent = self.send_all(message.into()).await?;
         let unknown = || SubmitError::Unknown("the log returned no result for the message".into());
         Ok(sent.into_iter().next().ok_or_else(unknown)?)
     }
 
-    /// Stores messages for one topic. Messages for the same queue get consecutive offsets.
+    /// Stores a batch as one log entry. Messages for the same queue get consecutive offsets.
     ///
     /// # Errors
     ///
-    /// Some messages were not stored, or the outcome is unknown.
-    pub(super) async fn send_all(
-        &self,
-        messages: Vec<Outgoing>,
-    ) -> Result<Vec<SendResult>, ChangeError> {
-        self.send_all_by(messages, self).await
+    /// The batch was not stored, or the outcome is unknown.
+    pub(super) async fn send_all(&self, batch: Batch) -> Result<Vec<SendResult>, ChangeError> {
+        self.send_all_by(batch, self).await
     }
 
-    /// Stores messages for one topic, submitting them through `log`.
+    /// Like [`Self::send_all`], but submits the batch through `log`.
     ///
     /// # Errors
     ///
-    /// Some messages were not stored, or the outcome is unknown.
+    /// The batch was not stored, or the outcome is unknown.
     pub(super) async fn send_all_by(
         &self,
-        messages: Vec<Outgoing>,
+        batch: Batch,
         log: &impl Submit,
     ) -> Result<Vec<SendResult>, ChangeError> {
-        let Some(topic) = messages.first().map(|message| message.topic.clone()) else {
-            return Ok(Vec::new());
-        };
         let started = Instant::now();
-        let (count, bytes) = (
-            messages.len(),
-            messages.iter().map(|message| message.body.len()).sum(),
-        );
+        let topic = batch.topic().clone();
+        let messages = batch.into_messages();
+        let count = messages.len();
+        let bytes = messages.iter().map(|message| message.body.len()).sum();
+
         let sent = if self.is_full() {
             Err(Rejection::DiskFull.into())
         } else {
@@ -170,21 +166,15 @@ impl Messages {
         if destination.write_queues == 0 || messages.iter().any(is_outside) {
             destination = Box::pin(self.redirect(name, &mut messages)).await?;
         }
+
         let is_plain = |message: &Outgoing| !message.is_half && message.due == DeliveryTime::Now;
         let is_early = destination.is_async && messages.iter().all(is_plain);
-        let (mut sent, mut entry, mut bytes) = (Vec::with_capacity(messages.len()), Vec::new(), 0);
-        for message in messages {
-            if entry.len() >= Broker::BATCH_MAX || bytes >= Broker::BATCH_BYTES_MAX {
-                let whole = std::mem::take(&mut entry);
-                sent.extend(self.store_entry(whole, is_early, log).await?);
-                bytes = 0;
-            }
-            let put = self.put(message, destination.write_queues);
-            bytes += put.bytes();
-            entry.push(put);
-        }
-        sent.extend(self.store_entry(entry, is_early, log).await?);
-        Ok(sent)
+
+        // Requests that name no queue are spread by the ID of their first message.
+        let first_id = messages.first().map_or(0, |it| id_checksum(&it.properties));
+        let default_queue = first_id % destination.write_queues.max(1);
+        let puts = messages.into_iter().map(|it| to_put(it, default_queue));
+        self.store_entry(puts.collect(), is_early, log).await
     }
 
     /// Stores messages as one log entry. With `is_early`, returns as soon as the leader has
@@ -241,42 +231,45 @@ impl Messages {
             tracing::warn!(%why, count, "acknowledged messages of a topic with durability async may have been lost");
         }
     }
+}
 
-    /// Builds the command that stores a message in a topic with `queues` write queues.
-    fn put(&self, message: Outgoing, queues: u32) -> Put {
-        let Outgoing {
-            topic, properties, ..
-        } = message;
-        let id = checksum(properties.get(key::UNIQUE_ID).unwrap_or_default());
-        let immunity = properties.get(key::CHECK_IMMUNITY_SEC);
-        Put {
-            // Without a requested queue, spread the messages by the checksum of their unique ID.
-            queue: message.queue.unwrap_or_else(|| id % queues.max(1)),
-            tag: checksum(properties.get(key::TAGS).unwrap_or_default()),
-            id,
-            keys: keys(&properties)
-                .map(|key| key_checksum(&topic, key))
-                .collect(),
-            due: message.due,
-            is_half: message.is_half,
-            check_after_s: immunity
-                .and_then(|seconds| seconds.parse().ok())
-                .unwrap_or(0),
-            // A repeated ID does not prove a retry, because applications also send one message
-            // object several times. The host never resubmits a command that may have been applied.
-            unique: None,
-            content: Content::New(NewMessage {
-                flag: message.flag,
-                sys_flag: message.sys_flag,
-                born_ms: message.born_ms,
-                born_host: message.born_host,
-                reconsume_times: message.reconsume_times,
-                properties: properties.write(),
-                body: message.body,
-            }),
-            topic,
-        }
+/// Builds the command that stores a message. `default_queue` applies if it names no queue.
+pub(super) fn to_put(message: Outgoing, default_queue: u32) -> Put {
+    let Outgoing {
+        topic, properties, ..
+    } = message;
+    let immunity = properties.get(key::CHECK_IMMUNITY_SEC);
+
+    Put {
+        queue: message.queue.unwrap_or(default_queue),
+        tag: checksum(properties.get(key::TAGS).unwrap_or_default()),
+        id: id_checksum(&properties),
+        keys: keys(&properties)
+            .map(|key| key_checksum(&topic, key))
+            .collect(),
+        due: message.due,
+        is_half: message.is_half,
+        check_after_s: immunity
+            .and_then(|seconds| seconds.parse().ok())
+            .unwrap_or(0),
+        // A repeated ID does not prove a retry, because applications also send one message object
+        // several times. The host never resubmits a command that may have been applied.
+        unique: None,
+        content: Content::New(NewMessage {
+            flag: message.flag,
+            sys_flag: message.sys_flag,
+            born_ms: message.born_ms,
+            born_host: message.born_host,
+            reconsume_times: message.reconsume_times,
+            properties: properties.write(),
+            body: message.body,
+        }),
+        topic,
     }
+}
+
+fn id_checksum(properties: &Properties) -> u32 {
+    checksum(properties.get(key::UNIQUE_ID).unwrap_or_default())
 }
 
 /// Returns the keys of a message that are indexed.

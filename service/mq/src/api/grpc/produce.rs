@@ -10,48 +10,48 @@ use diwan_rocketmq::proto::{
 
 use super::clients::Client;
 use super::{convert, namespace, ok, status};
+use crate::api::batch::{Batch, BatchError};
 use crate::api::message::Outgoing;
 use crate::api::{ChangeError, Messages, delay, route};
 use crate::state::{Command, DeliveryTime, Position, Rejection};
 
+/// Stores all messages of a request, or none.
+///
+/// Source:
+/// apache/rocketmq:proxy/src/main/java/org/apache/rocketmq/proxy/grpc/v2/producer/SendMessageActivity.java
 pub(super) async fn send(
     messages: &Messages,
     client: &Client,
     request: SendMessageRequest,
 ) -> SendMessageResponse {
-    let mut outcome = if request.messages.is_empty() {
-        status(Code::BadRequest, "the send request contains no messages")
-    } else {
-        ok()
-    };
-    let (mut entries, mut accepted) = (Vec::new(), Vec::<Outgoing>::new());
-    for message in request.messages {
-        let checked = check(messages, client, message).await;
-        let goes_on = |message: &Outgoing| {
-            let last = accepted.last();
-            last.is_none_or(|last| last.topic == message.topic)
-        };
-        if !checked.as_ref().is_ok_and(goes_on) {
-            entries.extend(store(messages, std::mem::take(&mut accepted)).await);
-        }
-        match checked {
-            Ok(message) => accepted.push(message),
-            Err(refused) => entries.push(Err(refused)),
+    let count = request.messages.len();
+    match store(messages, client, request).await {
+        Ok(entries) => SendMessageResponse {
+            status: Some(ok()),
+            entries,
+        },
+        Err(rejection) => {
+            // Only the response has the explanation, so that it is not repeated for each message.
+            let entry = SendResultEntry {
+                status: Some(status(rejection.code(), "")),
+                ..SendResultEntry::default()
+            };
+            SendMessageResponse {
+                status: Some(rejection),
+                entries: vec![entry; count],
+            }
         }
     }
-    entries.extend(store(messages, accepted).await);
-    let entries = entries.into_iter().map(|entry| {
-        entry.unwrap_or_else(|refused| {
-            outcome = refused.clone();
-            SendResultEntry {
-                status: Some(refused),
-                ..SendResultEntry::default()
-            }
-        })
-    });
-    SendMessageResponse {
-        entries: entries.collect(),
-        status: Some(outcome),
+}
+
+impl From<BatchError> for Status {
+    fn from(error: BatchError) -> Self {
+        let code = match error {
+            BatchError::Empty => Code::BadRequest,
+            BatchError::MixedTopics => Code::MessageCorrupted,
+            BatchError::TooLarge { .. } => Code::MessageBodyTooLarge,
+        };
+        status(code, error)
     }
 }
 
@@ -90,42 +90,50 @@ async fn check(messages: &Messages, client: &Client, message: Message) -> Result
     Err(status(Code::MessagePropertyConflictWithType, why))
 }
 
-/// Stores messages for one topic as a batch, and returns a result for each.
+/// Stores the messages of a request as one batch, and returns a result for each.
 async fn store(
     messages: &Messages,
-    accepted: Vec<Outgoing>,
-) -> Vec<Result<SendResultEntry, Status>> {
-    let told = |message: &Outgoing| {
-        let id = message.properties.get(key::UNIQUE_ID).unwrap_or_default();
-        let handle = match message.due {
-            DeliveryTime::At(ms) => {
-                let broker = &messages.settings().broker_name;
-                delay::recall_handle(&message.topic, broker, ms, id)
+    client: &Client,
+    request: SendMessageRequest,
+) -> Result<Vec<SendResultEntry>, Status> {
+    let mut accepted = Vec::new();
+    for message in request.messages {
+        accepted.push(check(messages, client, message).await?);
+    }
+    let batch = Batch::new(accepted)?;
+
+    let describe = |message: &Outgoing| (result_entry(messages, message), message.is_half);
+    let entries: Vec<_> = batch.messages().iter().map(describe).collect();
+    let results = messages.send_all(batch).await?;
+
+    let entries = entries
+        .into_iter()
+        .zip(results)
+        .map(|((mut entry, is_half), result)| {
+            entry.offset = result.offset();
+            if is_half && let Some(stored) = result.stored {
+                entry.transaction_id = stored.place.0.to_string();
             }
-            _ => String::new(),
-        };
-        (id.to_owned(), handle, message.is_half)
+            entry
+        });
+    Ok(entries.collect())
+}
+
+/// Returns the parts of a message's result that do not depend on where it is stored.
+fn result_entry(messages: &Messages, message: &Outgoing) -> SendResultEntry {
+    let id = message.properties.get(key::UNIQUE_ID).unwrap_or_default();
+    let broker = &messages.settings().broker_name;
+    let recall_handle = match message.due {
+        DeliveryTime::At(due_ms) => delay::recall_handle(&message.topic, broker, due_ms, id),
+        _ => String::new(),
     };
-    let told: Vec<_> = accepted.iter().map(told).collect();
-    let sent = match messages.send_all(accepted).await {
-        Ok(sent) => sent,
-        Err(error) => {
-            let refused = Status::from(error);
-            return told.iter().map(|_| Err(refused.clone())).collect();
-        }
-    };
-    let entries = sent.into_iter().zip(told);
-    let entries = entries.map(|(sent, (message_id, recall_handle, is_half))| {
-        let stored = sent.stored.filter(|_| is_half);
-        Ok(SendResultEntry {
-            status: Some(ok()),
-            transaction_id: stored.map_or_else(String::new, |stored| stored.place.0.to_string()),
-            message_id,
-            offset: sent.offset(),
-            recall_handle,
-        })
-    });
-    entries.collect()
+
+    SendResultEntry {
+        status: Some(ok()),
+        message_id: id.to_owned(),
+        recall_handle,
+        ..SendResultEntry::default()
+    }
 }
 
 pub(super) async fn end(

@@ -7,6 +7,7 @@ use diwan_rocketmq::{OffsetId, Properties, batch as read_batch, check_topic, key
 
 use super::request::{Outcome, Reply, Request, invalid};
 use super::session::Peer;
+use crate::api::batch::Batch;
 use crate::api::delay;
 use crate::api::message::{BODY_BYTES_MAX, Outgoing, PROPERTIES_BYTES_MAX, REGION};
 use crate::api::produce::SendResult;
@@ -90,16 +91,16 @@ fn message(
     })
 }
 
-/// Stores messages for one topic. Returns their results and their comma-separated unique IDs.
-async fn store(peer: &Peer, messages: Vec<Outgoing>) -> Result<(Vec<SendResult>, String), Reply> {
+/// Stores a batch. Returns the results of its messages and their comma-separated unique IDs.
+async fn store(peer: &Peer, batch: Batch) -> Result<(Vec<SendResult>, String), Reply> {
     let mut ids = String::new();
-    for message in &messages {
+    for message in batch.messages() {
         let id = message.properties.get(key::UNIQUE_ID).unwrap_or_default();
         ids.extend([id, ","]);
     }
     ids.pop();
 
-    let sent = peer.messages.send_all_by(messages, &peer.gatherer).await?;
+    let sent = peer.messages.send_all_by(batch, &peer.gatherer).await?;
     Ok((sent, ids))
 }
 
@@ -163,7 +164,7 @@ pub(super) async fn one(peer: &Peer, request: &Request) -> Outcome {
         message.reconsume_times = 0;
     }
     let due = message.due;
-    let (sent, ids) = store(peer, vec![message]).await?;
+    let (sent, ids) = store(peer, message.into()).await?;
     let reply = reply_to(peer, &sent, &ids)?;
     let due_ms = match due {
         DeliveryTime::Now => return Ok(reply),
@@ -179,12 +180,6 @@ pub(super) async fn one(peer: &Peer, request: &Request) -> Outcome {
 pub(super) async fn batch(peer: &Peer, request: &Request) -> Outcome {
     let mut header = Header::read(request)?;
     let parts = read_batch(&request.body).map_err(invalid)?;
-    if parts.is_empty() {
-        return Err(Reply::new(
-            response::MESSAGE_ILLEGAL,
-            "the batch contains no messages",
-        ));
-    }
     if header.queue < 0 {
         header.queue = 0;
     }
@@ -205,7 +200,9 @@ pub(super) async fn batch(peer: &Peer, request: &Request) -> Outcome {
         }
         messages.push(message);
     }
-    let (sent, ids) = store(peer, messages).await?;
+
+    let batch = Batch::new(messages).map_err(|it| Reply::new(response::MESSAGE_ILLEGAL, it))?;
+    let (sent, ids) = store(peer, batch).await?;
     reply_to(peer, &sent, &ids)
 }
 
