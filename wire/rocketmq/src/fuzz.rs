@@ -4,7 +4,8 @@
 use prost::Message as _;
 
 use crate::{
-    Command, Compression, Decoded, Form, Message, Properties, Route, batch, decode, json, proto,
+    Command, Compression, Decoded, Form, Message, Properties, Route, batch, batch_ack, decode,
+    json, proto,
 };
 
 const UNPACKED_BYTES_MAX: usize = 1 << 16;
@@ -68,6 +69,10 @@ pub fn fuzz_messages(data: &[u8]) {
             assert!(unpacked.len() <= UNPACKED_BYTES_MAX);
         }
     }
+    if let Ok(acks) = batch_ack::read(data) {
+        let count: usize = acks.iter().map(|ack| ack.offsets.len()).sum();
+        assert!(count <= batch_ack::OFFSETS_MAX);
+    }
     let _ = Route::read(data);
     let _ = json::read(data);
     let _ = proto::SendMessageRequest::decode(data);
@@ -112,5 +117,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let mut one = vec![0; 16];
     one.extend([0, 0, 0, 1, b'x', 0, 0]);
     seeds.push(one.repeat(2));
+    let acks = br#"{"acks":[{"c":"g","t":"t","r":"0","q":0,"so":1,"pt":2,"it":3,"b":"BQ=="}]}"#;
+    seeds.push(acks.to_vec());
     seeds
 }

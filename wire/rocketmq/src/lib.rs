@@ -3,6 +3,7 @@
 //! Remoting clients send [`Command`]s over TCP, with a JSON or binary header, and receive
 //! [`Message`]s in a binary format. RocketMQ 5 clients use gRPC; see [`proto`].
 
+pub mod batch_ack;
 pub mod codes;
 mod command;
 mod compression;

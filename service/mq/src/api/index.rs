@@ -161,21 +161,27 @@ impl Messages {
         from_ms: u64,
         count: usize,
     ) -> io::Result<Vec<Queued>> {
-        // The keys of a sealed segment are only in its file.
-        let (deadline, checksums) = (Instant::now() + UNWRITTEN_TIMEOUT, Arc::new(checksums));
+        let checksums = Arc::new(checksums);
+        self.scan_keys(move |reader| {
+            reader.search(topic.as_deref(), &checksums(reader.state), from_ms, count)
+        })
+        .await
+    }
+
+    /// Runs a scan that needs the index of keys. The keys of a sealed segment are only in its file,
+    /// so the scan waits until this node has written all files.
+    pub(super) async fn scan_keys<T: Send + 'static>(
+        &self,
+        scan: impl FnOnce(Reader<'_>) -> Result<T, SegmentError> + Clone + Send + 'static,
+    ) -> io::Result<T> {
+        let deadline = Instant::now() + UNWRITTEN_TIMEOUT;
         while Instant::now() < deadline {
-            let (topic, checksums) = (topic.clone(), checksums.clone());
-            let scan = self.scan_segments(move |reader| {
-                let search =
-                    || reader.search(topic.as_deref(), &checksums(reader.state), from_ms, count);
-                reader
-                    .state
-                    .first_unwritten()
-                    .is_none()
-                    .then(search)
-                    .transpose()
+            let scan = scan.clone();
+            let attempt = self.scan_segments(move |reader| {
+                let is_written = reader.state.first_unwritten().is_none();
+                is_written.then(|| scan(reader)).transpose()
             });
-            if let Some(found) = scan.await? {
+            if let Some(found) = attempt.await? {
                 return Ok(found);
             }
             sleep(PAUSE).await;

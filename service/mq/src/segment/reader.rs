@@ -1,6 +1,5 @@
 //! Lookups that cover both the records in memory and the sealed segments.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::error::SegmentError;
@@ -165,56 +164,10 @@ impl Reader<'_> {
             })
         }))
     }
-
-    /// Returns up to `count` queued messages of `topic`, or of all topics, that have a key or a
-    /// unique ID with one of the `checksums`, the newest first. Checksums can collide, so the caller
-    /// must compare the messages. Segments that were sealed before `from_ms` are not searched.
-    pub fn search(
-        self,
-        topic: Option<&str>,
-        checksums: &BTreeSet<u32>,
-        from_ms: u64,
-        count: usize,
-    ) -> Result<Vec<Queued>, SegmentError> {
-        let keys = self.state.unsealed_keys();
-        let keys = keys.filter(|(checksum, _)| checksums.contains(checksum));
-        let keyed: BTreeSet<_> = keys.map(|(_, place)| place).collect();
-        let mut found = Vec::new();
-        for topic in selected(self.state, topic) {
-            for (number, queue) in topic.queues() {
-                let records = queue.unsealed_from(0);
-                let same = records
-                    .filter(|(_, it)| checksums.contains(&it.id) || keyed.contains(&it.place));
-                found.extend(same.map(|(offset, record)| Queued {
-                    topic: topic.config.name.clone(),
-                    queue: number,
-                    offset,
-                    place: record.place,
-                }));
-            }
-        }
-        let mut seen: BTreeSet<_> = found.iter().map(|it| it.place).collect();
-        for segment in self.state.segments().rev() {
-            if found.len() >= count || segment.sealed_ms < from_ms {
-                break;
-            }
-            for checksum in checksums {
-                let read = |file: &SegmentFile| file.by_checksum(*checksum, count, self.access);
-                for place in self.store.with(segment, self.access, read)? {
-                    if seen.insert(place) {
-                        found.extend(self.find(topic, place)?);
-                    }
-                }
-            }
-        }
-        found.sort_unstable_by_key(|it| Reverse(it.place));
-        found.truncate(count);
-        Ok(found)
-    }
 }
 
 /// Returns the topic with this name, or all topics if there is no name.
-fn selected<'a>(state: &'a Broker, name: Option<&str>) -> Vec<&'a Topic> {
+pub(super) fn selected<'a>(state: &'a Broker, name: Option<&str>) -> Vec<&'a Topic> {
     match name {
         Some(name) => Vec::from_iter(state.topic(name).map(|topic| &**topic)),
         None => Vec::from_iter(state.topics().map(|(_, topic)| &**topic)),

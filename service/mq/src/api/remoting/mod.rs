@@ -3,11 +3,14 @@
 
 mod admin;
 mod assignment;
+mod batch_ack;
 mod claim;
 mod consumer_requests;
 mod members;
 mod name_server;
+mod notification;
 mod offsets;
+mod peek;
 mod pop;
 mod pull;
 mod query;
@@ -103,6 +106,9 @@ async fn carry_out_rare(peer: &Peer, request: &Request) -> Outcome {
         code::POP_MESSAGE => pop::pop(peer, request).await,
         code::ACK_MESSAGE => pop::ack(messages, request).await,
         code::CHANGE_MESSAGE_INVISIBLETIME => pop::hide(messages, request).await,
+        code::BATCH_ACK_MESSAGE => batch_ack::acknowledge(messages, request).await,
+        code::PEEK_MESSAGE => peek::peek(messages, request).await,
+        code::NOTIFICATION => notification::wait(messages, request).await,
         code::QUERY_ASSIGNMENT => assignment::query(messages, request).await,
         code::SET_MESSAGE_REQUEST_MODE => assignment::set_mode(messages, request).await,
         code::HEART_BEAT => members::heartbeat(peer, request).await,

@@ -26,6 +26,8 @@ pub(super) fn query(messages: &Messages, request: &Request) -> Outcome {
         .and_then(|group| group.progress(&topic, number));
     let queue = state.topic(&topic).and_then(|topic| topic.queue(number));
     let committed = progress.and_then(|progress| progress.offset);
+    let wants_default = request.optional("setZeroIfNotFound") != Some("false");
+    let queue = queue.filter(|_| wants_default);
     let offset = committed.or_else(|| initial_offset(queue?, is_subscribed, now_ms));
     let offset = offset.ok_or_else(|| {
         let why = "the consumer group has no committed offset for this queue";
@@ -89,11 +91,24 @@ pub(super) async fn earliest(messages: &Messages, request: &Request) -> Outcome 
     Ok(Reply::ok().field("timestamp", ms))
 }
 
+/// Returns the first offset at or after a time. With the boundary `UPPER`, returns the last offset
+/// at or before that time, or the start of the queue if there is none.
+///
+/// Source: apache/rocketmq:store/src/main/java/org/apache/rocketmq/store/ConsumeQueue.java
 pub(super) async fn search(messages: &Messages, request: &Request) -> Outcome {
     let topic = request.name("topic")?;
-    let (number, from_ms) = (request.number("queueId")?, request.number("timestamp")?);
-    queue(messages, request, |_| ())?;
-    let offset = by_time::by_time(messages, &topic, number, from_ms).await?;
+    let number = request.number("queueId")?;
+    let time_ms: i64 = request.number("timestamp")?;
+    let boundary = request.optional("boundaryType").unwrap_or_default();
+    let first = queue(messages, request, Queue::first)?;
+
+    let offset = if boundary.eq_ignore_ascii_case("UPPER") {
+        let after_ms = time_ms.saturating_add(1).max(0);
+        let next = by_time::by_time(messages, &topic, number, after_ms).await?;
+        next.saturating_sub(1).max(first)
+    } else {
+        by_time::by_time(messages, &topic, number, time_ms).await?
+    };
     Ok(Reply::ok().field("offset", offset))
 }
 

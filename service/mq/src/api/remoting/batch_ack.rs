@@ -1,0 +1,42 @@
+//! Acknowledgement of several popped messages in one request.
+//!
+//! Source:
+//! apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/AckMessageProcessor.java
+
+use diwan_rocketmq::batch_ack::{self, Ack};
+use diwan_rocketmq::codes::response;
+
+use super::request::{Outcome, Reply, Request, invalid};
+use crate::api::Messages;
+use crate::state::{Command, Name, Receipt, retry_topic};
+
+pub(super) async fn acknowledge(messages: &Messages, request: &Request) -> Outcome {
+    let acks = batch_ack::read(&request.body).map_err(invalid)?;
+    let receipts: Vec<Receipt> = acks.into_iter().flat_map(receipts_of).collect();
+    if receipts.is_empty() {
+        let reason = "the request acknowledges no messages";
+        return Err(Reply::new(response::NO_MESSAGE, reason));
+    }
+
+    // The response has no result for each message, so outdated receipts are ignored.
+    messages.change(Command::Ack(receipts)).await?;
+    Ok(Reply::ok())
+}
+
+fn receipts_of(ack: Ack) -> impl Iterator<Item = Receipt> {
+    let group = Name::from(&*ack.group);
+    let topic = if ack.is_retry {
+        retry_topic(&group)
+    } else {
+        Name::from(&*ack.topic)
+    };
+
+    ack.offsets.into_iter().map(move |offset| Receipt {
+        group: group.clone(),
+        topic: topic.clone(),
+        queue: ack.queue,
+        offset,
+        number: 0,
+        until_ms: Some(ack.invisible_until_ms),
+    })
+}

@@ -1,0 +1,169 @@
+//! Searches for queued messages by key or unique ID, from the newest to the oldest.
+//!
+//! A search opens only the segments that can contain a result. It fails if one of them is
+//! unreadable, so it never omits a message silently.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use super::error::SegmentError;
+use super::file::SegmentFile;
+use super::reader::{Queued, Reader, selected};
+use crate::state::{Position, Segment, Target};
+
+/// Maximum number of messages in a page.
+const PAGE_MESSAGES: usize = 10_000;
+/// Time by which a store time may exceed the time at which its segment was sealed. Store times are
+/// derived from the log's time, with a precision of 200 ms.
+const STORE_TIME_ERROR_MS: u64 = 200;
+
+/// The conditions of a search. Its results are only candidates: checksums can collide, and the
+/// index does not have the time of every message. The caller must check each message.
+#[derive(Clone, Debug)]
+pub struct KeySearch<'a> {
+    /// The only topic to search, or `None` for all topics.
+    pub topic: Option<&'a str>,
+    /// Checksums of the wanted keys and unique IDs.
+    pub checksums: &'a BTreeSet<u32>,
+    /// Period in which the messages were stored or became due, in milliseconds since the Unix
+    /// epoch.
+    pub period_ms: RangeInclusive<u64>,
+}
+
+#[expect(clippy::missing_errors_doc, reason = "the type documents its errors")]
+impl Reader<'_> {
+    /// Returns the newest `count` candidates of a [`KeySearch`] whose period starts at `from_ms`.
+    pub fn search(
+        self,
+        topic: Option<&str>,
+        checksums: &BTreeSet<u32>,
+        from_ms: u64,
+        count: usize,
+    ) -> Result<Vec<Queued>, SegmentError> {
+        let search = KeySearch {
+            topic,
+            checksums,
+            period_ms: from_ms..=u64::MAX,
+        };
+
+        let mut found = Vec::<Queued>::new();
+        while found.len() < count {
+            let page = self.search_page(&search, found.last().map(|it| it.place))?;
+            if page.is_empty() {
+                break;
+            }
+            found.extend(page);
+        }
+        found.truncate(count);
+        Ok(found)
+    }
+
+    /// Returns the next candidates, the newest first. `before` is the position of the last
+    /// candidate of the previous page. The page is empty only at the end of the search.
+    ///
+    /// A page ends with its segment, so a caller that has enough results opens no older one.
+    pub fn search_page(
+        self,
+        search: &KeySearch<'_>,
+        before: Option<Position>,
+    ) -> Result<Vec<Queued>, SegmentError> {
+        let before = before.unwrap_or(Position(u64::MAX));
+        let unsealed = self.search_unsealed(search, before);
+        if !unsealed.is_empty() {
+            return Ok(unsealed);
+        }
+
+        let numbers = self.segments_to_search(search).into_iter().rev();
+        let segments = numbers.filter_map(|number| self.state.segment_of(number));
+        for segment in segments.filter(|it| Position::entry(it.first, 0) < before) {
+            let page = self.search_segment(search, segment, before)?;
+            if !page.is_empty() {
+                return Ok(page);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// Searches the records in memory. It omits messages that were first stored in a segment,
+    /// because the search of that segment finds them.
+    fn search_unsealed(self, search: &KeySearch<'_>, before: Position) -> Vec<Queued> {
+        let keys = self.state.unsealed_keys();
+        let keys = keys.filter(|(checksum, _)| search.checksums.contains(checksum));
+        let keyed: BTreeSet<_> = keys.map(|(_, place)| place).collect();
+        let places = Position::entry(self.state.sealed() + 1, 0)..before;
+
+        let mut found = Vec::new();
+        for topic in selected(self.state, search.topic) {
+            for (number, queue) in topic.queues() {
+                let matches = queue.unsealed_from(0).filter(|(_, record)| {
+                    places.contains(&record.place)
+                        && (search.checksums.contains(&record.id) || keyed.contains(&record.place))
+                });
+                found.extend(matches.map(|(offset, record)| Queued {
+                    topic: topic.config.name.clone(),
+                    queue: number,
+                    offset,
+                    place: record.place,
+                }));
+            }
+        }
+
+        found.sort_unstable_by_key(|it| Reverse(it.place));
+        found.truncate(PAGE_MESSAGES);
+        found
+    }
+
+    /// Returns the numbers of the segments with messages that may have entered a searched queue
+    /// since the start of the period. A delayed message can be in a much older segment.
+    fn segments_to_search(self, search: &KeySearch<'_>) -> BTreeSet<u64> {
+        let from_ms = search.period_ms.start().saturating_sub(STORE_TIME_ERROR_MS);
+        let is_recent = |number| {
+            let segment = self.state.segment_of(number);
+            segment.is_some_and(|segment| segment.sealed_ms >= from_ms)
+        };
+
+        let mut numbers = BTreeSet::new();
+        let topics = selected(self.state, search.topic).into_iter();
+        for (_, queue) in topics.flat_map(|topic| topic.queues()) {
+            for run in queue.runs().filter(|run| is_recent(run.segment)) {
+                numbers.insert(run.segment);
+                numbers.extend(run.late.iter().map(|(number, _)| *number));
+            }
+            for (_, record) in queue.unsealed_from(0) {
+                if let Target::Entry { index, .. } = record.place.target()
+                    && index <= self.state.sealed()
+                {
+                    numbers.extend(self.state.segment_of(index).map(|segment| segment.last));
+                }
+            }
+        }
+        numbers
+    }
+
+    fn search_segment(
+        self,
+        search: &KeySearch<'_>,
+        segment: &Segment,
+        before: Position,
+    ) -> Result<Vec<Queued>, SegmentError> {
+        let mut places = BTreeSet::new();
+        for checksum in search.checksums {
+            let read = |file: &SegmentFile| file.by_checksum(*checksum, usize::MAX, self.access);
+            places.extend(self.store.with(segment, self.access, read)?);
+        }
+
+        let mut found = Vec::new();
+        for &place in places.range(..before).rev() {
+            // An earlier store time proves nothing, because the message may have become due later.
+            let stored_ms = self.store.stored_ms(segment, place, self.access)?;
+            if stored_ms.is_some_and(|ms| ms <= *search.period_ms.end()) {
+                found.extend(self.find(search.topic, place)?);
+            }
+            if found.len() == PAGE_MESSAGES {
+                break;
+            }
+        }
+        Ok(found)
+    }
+}
