@@ -5,11 +5,13 @@
 //! apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/body/{RegisterBrokerBody,ClusterInfo}.java
 
 use std::collections::BTreeMap;
+use std::fmt;
 
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::de::{DeserializeOwned, IgnoredAny, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
+use crate::route::{read_grpc_address, write_grpc_address};
 use crate::{Broker, COMMAND_BYTES_MAX, Compression, json};
 
 /// Codes of the requests that brokers and admin tools send to a name server.
@@ -104,6 +106,9 @@ pub struct TopicTable {
     /// Queues by topic name.
     #[serde(rename = "topicConfigTable")]
     pub topics: BTreeMap<String, Queues>,
+    /// The gRPC address of a Diwan node. Only the uncompressed body has it.
+    #[serde(skip)]
+    pub grpc_address: Option<String>,
 }
 
 impl TopicTable {
@@ -116,13 +121,20 @@ impl TopicTable {
         #[serde(rename_all = "camelCase")]
         struct Body {
             topic_config_serialize_wrapper: TopicTable,
+            filter_server_list: Option<FirstString>,
         }
 
         if body.is_empty() {
             return Ok(Self::default());
         }
         if !is_compressed {
-            return read_body::<Body>(body).map(|body| body.topic_config_serialize_wrapper);
+            let body: Body = read_body(body)?;
+            return Ok(Self {
+                grpc_address: body
+                    .filter_server_list
+                    .and_then(|it| read_grpc_address(&it.0?)),
+                ..body.topic_config_serialize_wrapper
+            });
         }
         let records = Compression::Zlib.unpack(body, COMMAND_BYTES_MAX);
         Self::read_records(&records.map_err(|error| BodyError::Compression(error.to_string()))?)
@@ -139,7 +151,11 @@ impl TopicTable {
             let (name, queues) = records.topic().ok_or(BodyError::Record(at))?;
             topics.insert(name.to_owned(), queues);
         }
-        Ok(Self { version, topics })
+        Ok(Self {
+            version,
+            topics,
+            grpc_address: None,
+        })
     }
 
     /// Encodes the uncompressed body of a registration.
@@ -166,11 +182,37 @@ impl TopicTable {
             data_version: self.version,
             topic_config_table: topics.collect(),
         };
-        let mut body = br#"{"filterServerList":[],"topicConfigSerializeWrapper":"#.to_vec();
+        let filter_servers = write_grpc_address(self.grpc_address.as_deref());
+        let start =
+            format!(r#"{{"filterServerList":{filter_servers},"topicConfigSerializeWrapper":"#);
+        let mut body = start.into_bytes();
         // Writing strings and numbers to a `Vec` cannot fail.
         let _ = serde_json::to_writer(&mut body, &table);
         body.push(b'}');
         body
+    }
+}
+
+/// The first element of a list of strings. The others are skipped, so they need no memory.
+struct FirstString(Option<String>);
+
+impl<'de> Deserialize<'de> for FirstString {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(Self(None))
+    }
+}
+
+impl<'de> Visitor<'de> for FirstString {
+    type Value = Self;
+
+    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("a list of strings")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self, A::Error> {
+        let first = list.next_element()?;
+        while first.is_some() && list.next_element::<IgnoredAny>()?.is_some() {}
+        Ok(Self(first))
     }
 }
 
@@ -278,6 +320,7 @@ pub fn fuzz(data: &[u8]) {
 pub fn seeds() -> Vec<Vec<u8>> {
     let table = TopicTable {
         topics: [("orders".to_owned(), Queues::default())].into(),
+        grpc_address: Some("127.0.0.1:8081".to_owned()),
         ..TopicTable::default()
     };
     let broker = Broker {
@@ -325,7 +368,11 @@ mod tests {
                 state_version,
                 timestamp,
             };
-            TopicTable { version, topics }
+            TopicTable {
+                version,
+                topics,
+                grpc_address: None,
+            }
         })
     }
 
@@ -334,6 +381,12 @@ mod tests {
         fn both_encodings_of_a_registration_are_read(table in tables()) {
             prop_assert_eq!(&TopicTable::read(&table.write(), false)?, &table);
             prop_assert_eq!(&TopicTable::read(&compress(&records(&table)), true)?, &table);
+        }
+
+        #[test]
+        fn a_registration_keeps_its_grpc_address(table in tables(), grpc_address: Option<String>) {
+            let table = TopicTable { grpc_address, ..table };
+            prop_assert_eq!(TopicTable::read(&table.write(), false)?, table);
         }
 
         #[test]

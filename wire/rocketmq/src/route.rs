@@ -8,6 +8,24 @@ use serde_json::{Value, json};
 
 use crate::name_server::Queues;
 
+/// Prefix of the gRPC address that a Diwan node registers as its only filter server.
+///
+/// That list is the only free text of a registration that RocketMQ's name servers return in routes.
+/// Clients read it only for class filters, which Diwan rejects. Source:
+/// apache/rocketmq:client/src/main/java/org/apache/rocketmq/client/impl/consumer/PullAPIWrapper.java
+const GRPC_PREFIX: &str = "grpc://";
+
+/// Returns the gRPC address that a broker has registered as its first filter server.
+pub(crate) fn read_grpc_address(filter_server: &str) -> Option<String> {
+    filter_server.strip_prefix(GRPC_PREFIX).map(str::to_owned)
+}
+
+/// Returns the list of filter servers for a broker with this gRPC address.
+pub(crate) fn write_grpc_address(address: Option<&str>) -> Value {
+    let servers = address.map(|address| format!("{GRPC_PREFIX}{address}"));
+    servers.into_iter().collect()
+}
+
 /// A broker with its addresses. Broker ID 0 is the master, which accepts writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Broker {
@@ -61,6 +79,8 @@ pub struct Route {
     /// For each broker: its name, the numbers of read and write queues, and the permission bits (4
     /// read, 2 write, 1 inherit).
     pub queues: Vec<(String, u32, u32, u32)>,
+    /// The gRPC address of each Diwan node, by its broker address.
+    pub grpc_addresses: BTreeMap<String, String>,
 }
 
 impl Route {
@@ -68,6 +88,35 @@ impl Route {
     pub fn add(&mut self, broker: Broker, Queues { read, write, perm }: Queues) {
         self.queues.push((broker.name.clone(), read, write, perm));
         self.brokers.push(broker);
+    }
+
+    /// Adds the brokers of another route that this one does not list.
+    pub fn merge(&mut self, other: &Self) {
+        for (name, read, write, perm) in &other.queues {
+            if self.broker(name).is_none()
+                && let Some(broker) = other.broker(name)
+            {
+                self.queues.push((name.clone(), *read, *write, *perm));
+                self.brokers.push(broker.clone());
+            }
+        }
+
+        for (address, grpc_address) in &other.grpc_addresses {
+            let entry = self.grpc_addresses.entry(address.clone());
+            entry.or_insert_with(|| grpc_address.clone());
+        }
+    }
+
+    /// Returns the broker with this name.
+    pub fn broker(&self, name: &str) -> Option<&Broker> {
+        self.brokers.iter().find(|broker| broker.name == name)
+    }
+
+    /// Returns the gRPC address of a broker's master, or else of its first other node. Returns
+    /// `None` for a RocketMQ broker.
+    pub fn grpc_address(&self, broker: &str) -> Option<&str> {
+        let mut addresses = self.broker(broker)?.addresses.values();
+        addresses.find_map(|address| self.grpc_addresses.get(address).map(String::as_str))
     }
 
     /// Parses a route from a response body, or returns `None` if it is malformed.
@@ -84,7 +133,12 @@ impl Route {
                 number(&queue["perm"])?,
             ))
         });
+        let filter_servers = body["filterServerTable"].as_object().into_iter().flatten();
+        let grpc_addresses = filter_servers.filter_map(|(address, list)| {
+            Some((address.clone(), read_grpc_address(list[0].as_str()?)?))
+        });
         Some(Self {
+            grpc_addresses: grpc_addresses.collect(),
             brokers: brokers.collect::<Option<_>>()?,
             queues: queues.collect::<Option<_>>()?,
         })
@@ -101,9 +155,13 @@ impl Route {
             json!({"brokerName": name, "perm": perm, "readQueueNums": read, "topicSysFlag": 0, "writeQueueNums": write})
         });
         let queues = Value::Array(queues.collect());
+        let filter_servers = self.grpc_addresses.iter();
+        let filter_servers: Value = filter_servers
+            .map(|(address, grpc)| (address.clone(), write_grpc_address(Some(grpc))))
+            .collect();
         let _ = write!(
             out,
-            "],\"filterServerTable\":{{}},\"queueDatas\":{queues}}}"
+            "],\"filterServerTable\":{filter_servers},\"queueDatas\":{queues}}}"
         );
         out
     }
@@ -128,7 +186,9 @@ mod tests {
         let route = Route {
             queues: vec![("b".into(), 4, 8, 6)],
             brokers: vec![broker],
+            grpc_addresses: [("[::1]:1".into(), "[::1]:2".into())].into(),
         };
+        assert_eq!(route.grpc_address("b"), Some("[::1]:2"));
         for standard in [true, false] {
             let body = route.write(standard);
             assert_eq!(Route::read(body.as_bytes()), Some(route.clone()));

@@ -84,6 +84,7 @@ fn routes_for_old_and_new_clients() {
     let route = Route {
         brokers: vec![broker],
         queues: vec![("broker-a".into(), 1, 1, 6)],
+        ..Route::default()
     };
     let old = r#"{"brokerDatas":[{"brokerAddrs":{0:"127.0.0.1:10911"},"brokerName":"broker-a","cluster":"DefaultCluster","enableActingMaster":false}],"filterServerTable":{},"queueDatas":[{"brokerName":"broker-a","perm":6,"readQueueNums":1,"topicSysFlag":0,"writeQueueNums":1}]}"#;
     assert_eq!(route.write(false), old);

@@ -22,7 +22,7 @@ const ROUTE_TIMEOUT: Duration = Duration::from_millis(500);
 ///
 /// Source:
 /// apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/topic/TopicValidator.java
-const AUTO_TOPIC: &str = "TBW102";
+pub(super) const AUTO_TOPIC: &str = "TBW102";
 
 impl Messages {
     /// Returns this log's broker entry for a route. The leader's address comes first, as broker ID
@@ -78,6 +78,12 @@ impl Messages {
         })
     }
 
+    /// Returns whether a broker name belongs to another broker group, and not to one of this
+    /// cluster's logs.
+    pub(super) fn is_other_group(&self, name: &str) -> bool {
+        !self.all().iter().any(|log| log.is_own_name(name))
+    }
+
     /// Returns a topic's route across all logs and all registered brokers, or `None` if the topic
     /// does not exist.
     pub(super) async fn route(&self, name: &str) -> Option<Route> {
@@ -94,6 +100,13 @@ impl Messages {
                 && queues.write > 0
                 && !self.federation().read_only().contains(&broker.name);
             route.add(broker, queues);
+            if is_shared {
+                let nodes = log.others().into_iter().map(|(_, at)| at);
+                let nodes = nodes.chain([log.settings().advertised.clone()]);
+                route
+                    .grpc_addresses
+                    .extend(nodes.map(|at| (at.broker, at.grpc)));
+            }
             if is_writable && !is_shared && !name.starts_with('%') {
                 // Each name has all queues, so that they stay evenly used. It also lists the read
                 // queues, because a producer that creates the topic uses their number.

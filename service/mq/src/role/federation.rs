@@ -1,12 +1,13 @@
 //! The settings and metrics of sharing name servers with other broker groups.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use diwan_auth::AllowList;
 use diwan_metrics::Readings;
 use diwan_rocketmq::check_topic;
 use diwan_role::secrets::users;
-use diwan_role::settings::ConfigError;
+use diwan_role::settings::{ConfigError, within};
 
 use super::Config;
 use crate::api::{Federation, Messages};
@@ -18,6 +19,12 @@ const NAME_BYTES_MAX: usize = 64;
 pub(super) fn read(table: &Config) -> Result<Federation, ConfigError> {
     check_name("mq.cluster", &table.cluster)?;
     check_name("mq.broker_name", &table.broker_name)?;
+    within(
+        "mq.join_read_only_ms",
+        table.join_read_only_ms,
+        0,
+        86_400_000,
+    )?;
     let mut register_with = table.register_with.clone();
     register_with.sort();
     register_with.dedup();
@@ -43,6 +50,7 @@ pub(super) fn read(table: &Config) -> Result<Federation, ConfigError> {
     Ok(Federation {
         register_with,
         access_key: keys.0.into_iter().next(),
+        join_read_only: Duration::from_millis(table.join_read_only_ms),
         accepts_brokers: table.accept_brokers,
         accept_from,
         is_draining: table.drain,

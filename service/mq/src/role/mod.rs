@@ -99,12 +99,15 @@ role_section! { mq: Config {
     register_with: Vec<String> = Vec::new(),
     /// file with one line, an access key and its secret, that signs the registrations
     register_key_file: Option<PathBuf> = None,
+    /// time in milliseconds for which a newly joined name server lists this cluster's queues as
+    /// read-only, so that broadcasting consumers find them before producers do
+    join_read_only_ms: u64 = 90_000,
     /// let other brokers register with this node's name server, if they connect from
     /// accept_brokers_from or sign with an admin access key
     accept_brokers: bool = false,
     /// networks from which brokers may register without an access key
     accept_brokers_from: Vec<String> = Vec::new(),
-    /// list this cluster's queues as read-only in remoting routes, so that producers move to other
+    /// list this cluster's queues as read-only in routes, so that producers move to other
     /// broker groups
     drain: bool = false,
     /// delay of each delay level, as in RocketMQ's messageDelayLevel

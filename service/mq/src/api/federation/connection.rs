@@ -3,9 +3,9 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use diwan_rocketmq::codes::response;
-use diwan_rocketmq::name_server::BodyError;
-use diwan_rocketmq::{Command, Decoded, FrameError, decode};
+use diwan_rocketmq::codes::{request, response};
+use diwan_rocketmq::name_server::{BodyError, read_brokers};
+use diwan_rocketmq::{Broker, Command, Decoded, FrameError, Route, decode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::error::Elapsed;
@@ -87,6 +87,27 @@ impl Connection {
                 let remark = reply.remark.unwrap_or_default().chars().take(300).collect();
                 Err(NameServerError::Rejected { code, remark })
             }
+        }
+    }
+
+    /// Returns all brokers that are registered with the name server.
+    pub(super) async fn brokers(&mut self) -> Result<Vec<Broker>, NameServerError> {
+        let query = Command::request(request::GET_BROKER_CLUSTER_INFO, 0);
+        Ok(read_brokers(&self.request(query, b"").await?)?)
+    }
+
+    /// Returns the route of a topic. It is empty if no broker has the topic.
+    pub(super) async fn route(&mut self, topic: &str) -> Result<Route, NameServerError> {
+        let mut query = Command::request(request::GET_ROUTEINFO_BY_TOPIC, 0);
+        query.fields.add("topic", topic);
+
+        match self.request(query, b"").await {
+            Ok(body) => Route::read(&body)
+                .ok_or_else(|| BodyError::Content("no valid route".to_owned()).into()),
+            Err(NameServerError::Rejected { code, .. }) if code == response::TOPIC_NOT_EXIST => {
+                Ok(Route::default())
+            }
+            Err(error) => Err(error),
         }
     }
 

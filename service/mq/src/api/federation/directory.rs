@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use diwan_rocketmq::name_server::{Queues, TopicTable};
 use diwan_rocketmq::{Broker, Route};
 
+use super::MASTER_ID;
 use crate::api::clients::Link;
 
-const MASTER_ID: u64 = 0;
 /// Maximum number of registered broker addresses.
 const MEMBERS_MAX: usize = 1_024;
 /// Maximum number of topics, summed over all registered broker groups.
@@ -84,6 +84,8 @@ impl Registration {
 
 struct Member {
     registration: Registration,
+    /// Address for gRPC clients, if the member is a Diwan node.
+    grpc_address: Option<String>,
     state_version: i64,
     seen: Instant,
 }
@@ -130,6 +132,16 @@ impl Group {
             cluster: cluster.unwrap_or_default(),
             addresses: addresses.collect(),
         }
+    }
+
+    /// Returns the broker address and the gRPC address of each member that has both.
+    fn grpc_addresses(&self) -> impl Iterator<Item = (String, String)> {
+        self.members.values().filter_map(|member| {
+            Some((
+                member.registration.address.clone(),
+                member.grpc_address.clone()?,
+            ))
+        })
     }
 
     /// Adds or updates topics. A topic without queues has been deleted.
@@ -186,6 +198,7 @@ impl Directory {
         let is_master = new.id == MASTER_ID;
         let member = Member {
             registration: new,
+            grpc_address: table.grpc_address,
             state_version,
             seen: now,
         };
@@ -317,6 +330,7 @@ impl Directory {
         for (name, group) in &self.0 {
             if let Some((queues, _)) = group.topics.get(topic) {
                 route.add(group.broker(name), *queues);
+                route.grpc_addresses.extend(group.grpc_addresses());
             }
         }
         route

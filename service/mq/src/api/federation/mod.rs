@@ -4,8 +4,11 @@
 //! that have registered with this node's name server. Neither is replicated: as in RocketMQ, every
 //! broker registers with every name server.
 
+mod automatic_topics;
 mod connection;
 pub(super) mod directory;
+mod join;
+mod lookup;
 mod registrar;
 
 use std::collections::BTreeSet;
@@ -21,6 +24,9 @@ use tokio::task::JoinHandle;
 use super::Messages;
 use directory::{Directory, RegistrationError};
 
+/// A system topic that every Diwan cluster has, and that no client uses.
+pub(super) const COMMON_TOPIC: &str = "SELF_TEST_TOPIC";
+const MASTER_ID: u64 = 0;
 /// Interval between checks for brokers that have disconnected or expired.
 const EXPIRE_EVERY: Duration = Duration::from_secs(1);
 /// Minimum interval between audit entries for rejected registrations. All of them are counted.
@@ -34,6 +40,8 @@ pub struct Federation {
     pub(crate) register_with: Vec<String>,
     /// Access key and secret that sign this node's registrations.
     pub(crate) access_key: Option<(String, String)>,
+    /// Time for which a name server lists this cluster's queues as read-only after it has joined.
+    pub(crate) join_read_only: Duration,
     pub(crate) accepts_brokers: bool,
     /// Networks from which brokers may register without an access key.
     pub(crate) accept_from: AllowList,
@@ -45,6 +53,9 @@ pub struct Federation {
 #[derive(Default)]
 pub(crate) struct Shared {
     directory: Mutex<Directory>,
+    routes: lookup::RouteCache,
+    /// Held while the record of the joined name servers is read and replaced.
+    join_record: tokio::sync::Mutex<()>,
     /// Broker names whose write permission an operator has removed from this node's routes.
     read_only: Mutex<BTreeSet<String>>,
     /// Pairs of a log number and a name server whose last registration has succeeded.
@@ -150,6 +161,7 @@ impl Messages {
         for address in &federation.register_with {
             tasks.push(tokio::spawn(registrar::run(self.clone(), address.clone())));
         }
+        tasks.push(tokio::spawn(self.clone().forget_left_name_servers()));
         if federation.accepts_brokers && self.settings().number == 0 {
             let messages = self.clone();
             tasks.push(tokio::spawn(async move {

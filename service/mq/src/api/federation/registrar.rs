@@ -12,19 +12,17 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use diwan_rocketmq::codes::{request, response};
-use diwan_rocketmq::name_server::{
-    DataVersion, MEMBERS_FIELD, Queues, TopicTable, code, read_brokers,
-};
-use diwan_rocketmq::{Command, Route, body_crc};
+use diwan_rocketmq::name_server::{DataVersion, MEMBERS_FIELD, Queues, TopicTable, code};
+use diwan_rocketmq::{Command, body_crc};
 use diwan_role::Availability;
 use tokio::time::{Instant, sleep};
 
+use super::automatic_topics::AutomaticTopics;
 use super::connection::{Connection, NameServerError};
-use super::lock;
+use super::join::Join;
+use super::{MASTER_ID, lock};
 use crate::api::Messages;
 
-const MASTER_ID: u64 = 0;
 /// Minimum interval between checks for a change of the leader or the topics.
 const POLL_EVERY: Duration = Duration::from_millis(100);
 /// A check reads all topics. With very many, the interval grows to this multiple of its duration.
@@ -57,6 +55,8 @@ struct Registrar {
     version: DataVersion,
     /// Broker ID and topics of the last successful registration.
     sent: Option<(u64, BTreeMap<String, Queues>)>,
+    join: Join,
+    automatic_topics: AutomaticTopics,
 }
 
 /// Keeps this node registered with the name server at `address`, until the task is aborted.
@@ -67,12 +67,15 @@ pub(super) async fn run(messages: Messages, address: String) {
         connection: None,
         version: DataVersion::default(),
         sent: None,
+        join: Join::default(),
+        automatic_topics: AutomaticTopics::default(),
     };
     let (mut previous, mut due, mut last_error) = (None, Instant::now(), None);
     loop {
         // A name server removes a broker whose connection closes.
         if *registrar.messages.settings().availability.borrow() != Availability::Serving {
             registrar.connection = None;
+            registrar.join.set_listed(false);
             previous = None;
             sleep(POLL_EVERY).await;
             continue;
@@ -82,9 +85,14 @@ pub(super) async fn run(messages: Messages, address: String) {
         let current = registrar.fingerprint();
         let pause = (began.elapsed() * POLL_COST_FACTOR).clamp(POLL_EVERY, POLL_EVERY_MAX);
         let is_closed = registrar.connection.take_if(|it| it.is_closed()).is_some();
-        let is_changed = is_closed || current != previous;
+        if is_closed || current.is_none() {
+            registrar.join.set_listed(false);
+        }
+        let is_changed =
+            is_closed || current != previous || registrar.join.is_due(&registrar.messages);
         if let Some(wanted) = current.filter(|_| is_changed || began >= due) {
             let result = registrar.register(wanted.id).await;
+            registrar.join.set_listed(matches!(result, Ok(MASTER_ID)));
             let is_settled = !is_changed && last_error.is_none();
             let is_settled = is_settled && result.as_ref().is_ok_and(|id| *id == wanted.id);
             due = Instant::now()
@@ -138,15 +146,15 @@ impl Registrar {
         }
         // A leader that is cut off from the majority must not displace its successor.
         let is_master = wanted_id == MASTER_ID && self.messages.read().await;
-        let (id, topics) = if is_master {
-            (MASTER_ID, self.topics())
-        } else {
-            (self.follower_id(), BTreeMap::new())
-        };
         // An error drops the connection, so that no response to an earlier request is left on it.
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.connect().await?,
+        };
+        let (id, topics) = if is_master {
+            (MASTER_ID, self.topics(&mut connection).await?)
+        } else {
+            (self.follower_id(), BTreeMap::new())
         };
         let mut listed = topics.clone();
         if is_master {
@@ -164,6 +172,7 @@ impl Registrar {
             let table = TopicTable {
                 version: self.version,
                 topics: listed.by_ref().take(TOPICS_PER_REQUEST).collect(),
+                grpc_address: Some(self.messages.settings().advertised.grpc.clone()),
             };
             let body = table.write();
             connection.request(self.header(id, &body), &body).await?;
@@ -175,8 +184,19 @@ impl Registrar {
         Ok(id)
     }
 
-    fn topics(&self) -> BTreeMap<String, Queues> {
-        let mut topics = self.messages.own_topics();
+    async fn topics(
+        &mut self,
+        connection: &mut Connection,
+    ) -> Result<BTreeMap<String, Queues>, NameServerError> {
+        let messages = &self.messages;
+        let mut topics = messages.own_topics();
+        self.automatic_topics
+            .restrict(messages, connection, &mut topics)
+            .await?;
+        self.join
+            .restrict(messages, &self.address, connection, &mut topics)
+            .await?;
+
         // RocketMQ 5 treats a registration with exactly one topic as an update, and rejects it as
         // the first one.
         let settings = self.messages.settings();
@@ -185,7 +205,7 @@ impl Registrar {
                 topics.entry(name.clone()).or_default();
             }
         }
-        topics
+        Ok(topics)
     }
 
     /// Connects, and verifies that no other broker group has this broker name. RocketMQ's name
@@ -194,8 +214,7 @@ impl Registrar {
     async fn connect(&self) -> Result<Connection, NameServerError> {
         let access_key = self.messages.federation().access_key.clone();
         let mut connection = Connection::open(&self.address, access_key).await?;
-        let query = Command::request(request::GET_BROKER_CLUSTER_INFO, 0);
-        let brokers = read_brokers(&connection.request(query, b"").await?)?;
+        let brokers = connection.brokers().await?;
         let (name, own) = (&self.messages.settings().broker_name, self.members());
         let Some(known) = brokers.into_iter().find(|broker| broker.name == *name) else {
             return Ok(connection);
@@ -223,17 +242,7 @@ impl Registrar {
             if topics.contains_key(name) {
                 continue;
             }
-            let mut query = Command::request(request::GET_ROUTEINFO_BY_TOPIC, 0);
-            query.fields.add("topic", name);
-            let route = match connection.request(query, b"").await {
-                Ok(body) => Route::read(&body).unwrap_or_default(),
-                Err(NameServerError::Rejected { code, .. })
-                    if code == response::TOPIC_NOT_EXIST =>
-                {
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
+            let route = connection.route(name).await?;
             if route.queues.iter().any(|(broker, ..)| broker == own) {
                 topics.insert(name.clone(), Queues::default());
             }

@@ -6,12 +6,12 @@
 //! apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/body/{QueryAssignmentRequestBody,SetMessageRequestModeRequestBody}.java
 
 use diwan_rocketmq::codes::response;
-use diwan_rocketmq::{check_group, share};
+use diwan_rocketmq::{Route, check_group, share};
 use serde_json::{Value, json};
 
 use super::request::{Outcome, Reply, Request, invalid, text_of};
 use crate::api::Messages;
-use crate::state::{Command, GroupConfig, Name};
+use crate::state::{Command, GroupConfig, Name, READABLE};
 
 /// Returns the name of the group attribute that stores the request mode (pull or pop) for a topic.
 fn mode_of(topic: &str) -> String {
@@ -20,44 +20,86 @@ fn mode_of(topic: &str) -> String {
 
 const POP: &str = "POP";
 const PULL: &str = "PULL";
+/// Queue ID with which a pop lets the broker pick a queue.
+const ANY_QUEUE: i64 = -1;
 
+/// A broker name and a queue ID.
+type QueueId<'a> = (&'a str, i64);
+
+/// Assigns queues of all broker groups. A client asks any one broker of the route, so each broker
+/// must compute the same result.
 pub(super) async fn query(messages: &Messages, request: &Request) -> Outcome {
     let body = request.json()?;
-    let [topic, group, client, model] =
-        ["topic", "consumerGroup", "clientId", "messageModel"].map(|name| text_of(&body, name));
-    let (count, mode) = {
-        let state = messages.state().lock();
-        let count = state.topic(topic).map(|topic| topic.config.read_queues);
-        let group = state.group(group);
-        let mode = group.and_then(|group| group.config.attributes.get(&mode_of(topic)).cloned());
-        (count, mode)
-    };
-    let Some(count) = count else {
+    let topic = text_of(&body, "topic");
+    let group = text_of(&body, "consumerGroup");
+    let is_broadcast = text_of(&body, "messageModel") == "BROADCASTING";
+
+    let route = messages.route_of_all_groups(topic).await;
+    if route.queues.is_empty() {
         let why = format!("topic {topic} does not exist");
         return Err(Reply::new(response::TOPIC_NOT_EXIST, why));
-    };
-    let is_popped = mode.as_deref() == Some(POP) && model != "BROADCASTING";
-    let queues: Vec<i64> = match model {
-        // Queue ID -1 lets the server pick a queue for each pop.
-        _ if is_popped => vec![-1],
-        "BROADCASTING" => (0..i64::from(count)).collect(),
-        _ => {
-            let members: Vec<String> = messages.clients().consumers(group).into_keys().collect();
-            let own = share(&members, client, count as usize);
-            own.map(|queue| queue as i64).collect()
+    }
+
+    let mut queues = readable_queues(&route);
+    let is_popped = !is_broadcast && is_pop_mode(messages, group, topic);
+    if is_popped {
+        queues.dedup_by_key(|(broker, _)| *broker);
+        queues.iter_mut().for_each(|(_, id)| *id = ANY_QUEUE);
+    } else if !is_broadcast {
+        let members: Vec<String> = messages.clients().consumers(group).into_keys().collect();
+        if members.is_empty() {
+            // The heartbeat has not reached this broker yet. The client keeps its current queues.
+            return Reply::json(&json!({}));
         }
-    };
-    let broker = &messages.settings().broker_name;
+        let strategy = text_of(&body, "strategyName");
+        queues = allocate_queues(&queues, &members, text_of(&body, "clientId"), strategy);
+    }
+
     let mode = if is_popped { POP } else { PULL };
-    let assignments = queues.into_iter().map(|queue| {
+    let assignments = queues.into_iter().map(|(broker, id)| {
         json!({
-            "messageQueue": {"topic": topic, "brokerName": broker, "queueId": queue},
+            "messageQueue": {"topic": topic, "brokerName": broker, "queueId": id},
             "mode": mode, "attachments": Value::Null,
         })
     });
-    let assignments: Vec<Value> = assignments.collect();
-    let body = json!({ "messageQueueAssignments": assignments });
-    Ok(Reply::ok().body(body.to_string()))
+    Reply::json(&json!({ "messageQueueAssignments": assignments.collect::<Vec<_>>() }))
+}
+
+fn is_pop_mode(messages: &Messages, group: &str, topic: &str) -> bool {
+    let state = messages.state().lock();
+    let group = state.group(group);
+    let mode = group.and_then(|group| group.config.attributes.get(&mode_of(topic)));
+    mode.is_some_and(|mode| mode == POP)
+}
+
+fn readable_queues(route: &Route) -> Vec<QueueId<'_>> {
+    let brokers = route
+        .queues
+        .iter()
+        .filter(|(.., perm)| perm & READABLE != 0);
+    let queues =
+        brokers.flat_map(|(name, read, ..)| (0..*read).map(|id| (name.as_str(), id.into())));
+    queues.collect()
+}
+
+/// Returns the queues of one member. RocketMQ's brokers implement the same two strategies.
+fn allocate_queues<'a>(
+    queues: &[QueueId<'a>],
+    members: &[String],
+    client: &str,
+    strategy: &str,
+) -> Vec<QueueId<'a>> {
+    if strategy == "AVG_BY_CIRCLE"
+        && let Some(index) = members.iter().position(|member| member == client)
+    {
+        return queues
+            .iter()
+            .copied()
+            .skip(index)
+            .step_by(members.len())
+            .collect();
+    }
+    queues[share(members, client, queues.len())].to_vec()
 }
 
 pub(super) async fn set_mode(messages: &Messages, request: &Request) -> Outcome {

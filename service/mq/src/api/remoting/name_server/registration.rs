@@ -186,6 +186,9 @@ fn register(peer: &Peer, request: &Request) -> Result<Reply> {
     let is_compressed = request.command.fields.get("compressed") == Some("true");
     let table = TopicTable::read(&request.body, is_compressed).map_err(invalid)?;
     check_topics(&table.topics)?;
+    if let Some(address) = &table.grpc_address {
+        check_name("the gRPC address", address)?;
+    }
     let (name, is_slave, broker) = (new.name.clone(), new.id != 0, new.describe());
     let mut directory = peer.messages.federation().directory();
     if directory.register(new, table, Instant::now())? {
