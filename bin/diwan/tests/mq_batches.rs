@@ -7,22 +7,22 @@ use diwan_rocketmq::{Message, OffsetId};
 
 use crate::mq::{SEND, pull};
 use crate::mq_groups::with_orders;
-use crate::mq_grpc::{message, unary};
+use crate::mq_grpc::{call_unary, message};
 use crate::support::remoting::Client;
 
 /// Encodes `count` messages without properties. Each body is its number, padded to `body_bytes`.
-fn batch(count: usize, body_bytes: usize) -> Vec<u8> {
+fn encode_batch(count: usize, body_bytes: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
     for number in 0..count {
         bytes.extend([0; 16]);
         bytes.extend((body_bytes as u32).to_be_bytes());
-        bytes.extend(body(number, body_bytes));
+        bytes.extend(numbered_body(number, body_bytes));
         bytes.extend([0; 2]);
     }
     bytes
 }
 
-fn body(number: usize, bytes: usize) -> Vec<u8> {
+fn numbered_body(number: usize, bytes: usize) -> Vec<u8> {
     let mut body = number.to_string().into_bytes();
     body.resize(bytes, b' ');
     body
@@ -43,7 +43,7 @@ fn entry_index(offset_id: &str) -> u64 {
 }
 
 fn send_over_grpc(address: &str, messages: Vec<proto::Message>) -> SendMessageResponse {
-    unary(address, "SendMessage", &SendMessageRequest { messages })
+    call_unary(address, "SendMessage", &SendMessageRequest { messages })
 }
 
 #[test]
@@ -53,7 +53,11 @@ fn a_remoting_batch_is_one_log_entry() {
     // The last batch nearly fills an entry.
     for (count, body_bytes) in [(2_500, 10), (40, 100_000), (58_000, 18)] {
         let start = max_offset(&mut client, "0");
-        let (sent, _) = client.ask(code::SEND_BATCH_MESSAGE, &SEND, &batch(count, body_bytes));
+        let (sent, _) = client.ask(
+            code::SEND_BATCH_MESSAGE,
+            &SEND,
+            &encode_batch(count, body_bytes),
+        );
         assert_eq!(sent.code, response::SUCCESS, "{:?}", sent.remark);
 
         let ids: Vec<&str> = sent.fields.get("msgId").unwrap().split(',').collect();
@@ -64,7 +68,7 @@ fn a_remoting_batch_is_one_log_entry() {
         let (_, pulled) = client.ask(code::PULL_MESSAGE, &pull(&last_offset, "0"), b"");
         assert_eq!(
             Message::read(&pulled).unwrap().0.body,
-            body(count - 1, body_bytes)
+            numbered_body(count - 1, body_bytes)
         );
     }
 }
@@ -73,7 +77,7 @@ fn a_remoting_batch_is_one_log_entry() {
 fn a_remoting_batch_that_exceeds_an_entry_is_rejected_whole() {
     let (_root, _queue, mut client) = with_orders();
 
-    let (rejected, _) = client.ask(code::SEND_BATCH_MESSAGE, &SEND, &batch(70_000, 5));
+    let (rejected, _) = client.ask(code::SEND_BATCH_MESSAGE, &SEND, &encode_batch(70_000, 5));
     assert_eq!(rejected.code, response::MESSAGE_ILLEGAL);
     assert!(rejected.remark.unwrap().contains("send smaller batches"));
     assert_eq!(max_offset(&mut client, "0"), 0);

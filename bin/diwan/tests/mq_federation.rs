@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use diwan::mq::{Consumer, Message, MqOptions, Producer};
 use diwan_rocketmq::codes::{request, response};
@@ -18,20 +18,22 @@ use tokio::sync::mpsc;
 use crate::support::remoting::Client;
 use crate::support::{diwan, start_node_with_all_roles};
 
-const ACCEPT_LOOPBACK: &str = "accept_brokers = true\naccept_brokers_from = ['127.0.0.1']\n";
+pub const ACCEPT_LOOPBACK: &str = "accept_brokers = true\naccept_brokers_from = ['127.0.0.1']\n";
 
 /// A cluster of one node.
-struct Group {
-    node: Node,
-    names: String,
-    broker: String,
+pub struct Group {
+    pub node: Node,
+    pub names: String,
+    pub broker: String,
+    pub grpc: String,
+    pub config: PathBuf,
 }
 
-fn start(root: &Path, name: &str, settings: &str) -> Group {
+pub fn start(root: &Path, name: &str, settings: &str) -> Group {
     start_at(root, &free_address(), name, settings)
 }
 
-fn start_at(root: &Path, names: &str, name: &str, settings: &str) -> Group {
+pub fn start_at(root: &Path, names: &str, name: &str, settings: &str) -> Group {
     let [broker, grpc, id] = std::array::from_fn(|_| free_address());
     let config = root.join(format!("{id}.toml"));
     let roles = [
@@ -53,10 +55,12 @@ fn start_at(root: &Path, names: &str, name: &str, settings: &str) -> Group {
         node,
         names,
         broker,
+        grpc,
+        config,
     }
 }
 
-fn secret_file(root: &Path, name: &str, content: &str) -> String {
+pub fn secret_file(root: &Path, name: &str, content: &str) -> String {
     let path = root.join(name);
     fs::write(&path, content).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
@@ -64,23 +68,23 @@ fn secret_file(root: &Path, name: &str, content: &str) -> String {
 }
 
 impl Group {
-    fn connect(&self) -> Client {
+    pub fn connect(&self) -> Client {
         let stream = TcpStream::connect(&self.names).unwrap();
         stream.set_read_timeout(Some(wait_timeout())).unwrap();
         Client(stream)
     }
 
-    fn ask(&self, code: i32, fields: &[(&'static str, &str)]) -> (Command, Vec<u8>) {
+    pub fn ask(&self, code: i32, fields: &[(&'static str, &str)]) -> (Command, Vec<u8>) {
         self.connect().ask(code, fields, b"")
     }
 
-    fn admin(&self, request: &str, body: &str) {
+    pub fn admin(&self, request: &str, body: &str) {
         let (status, text) = self.node.http(request, body);
         assert_eq!(status, 200, "{request}: {text}");
     }
 
     /// Returns each broker of a route as `NAME:QUEUES:PERM`.
-    fn route(&self, topic: &str) -> String {
+    pub fn route(&self, topic: &str) -> String {
         let (_, body) = self.ask(request::GET_ROUTEINFO_BY_TOPIC, &[("topic", topic)]);
         let queues = Route::read(&body).unwrap_or_default().queues.into_iter();
         let queues = queues.map(|(name, _, write, perm)| format!("{name}:{write}:{perm}"));
@@ -88,7 +92,7 @@ impl Group {
     }
 
     #[track_caller]
-    fn wait_for_route(&self, topic: &str, wanted: &str) {
+    pub fn wait_for_route(&self, topic: &str, wanted: &str) {
         eventually_value(|| self.route(topic), |route| route == wanted);
     }
 
@@ -139,7 +143,7 @@ fn header<'a>(name: &'a str, address: &'a str) -> [(&'static str, &'a str); 4] {
 async fn two_clusters_share_the_queues_of_a_topic() {
     let root = tempfile::tempdir().unwrap();
     let names = [free_address(), free_address()];
-    let settings = format!("{ACCEPT_LOOPBACK}register_with = {names:?}");
+    let settings = format!("{ACCEPT_LOOPBACK}register_with = {names:?}\njoin_read_only_ms = 0");
     let a = start_at(root.path(), &names[0], "a", &settings);
     let b = start_at(root.path(), &names[1], "b", &settings);
     for group in [&a, &b] {

@@ -45,7 +45,7 @@ pub async fn call(client: &mut Client, method: &str, body: Vec<u8>) -> (u16, i32
 }
 
 /// Calls a method on a new connection, and returns the first message of the response.
-pub fn unary<R: prost::Message + Default>(
+pub fn call_unary<R: prost::Message + Default>(
     address: &str,
     method: &str,
     request: &impl prost::Message,

@@ -42,7 +42,16 @@ fn accepted(permission: &str, callers: &[&'static str]) -> BTreeSet<&'static str
         "signature" => &["application"],
         "job token" => &["executor"],
         "bearer token" => &["exporter"],
-        "key" => &["other-key", "producer", "member", "consumer", "root"],
+        "key" => &[
+            "other-key",
+            "producer",
+            "reader",
+            "member",
+            "consumer",
+            "root",
+        ],
+        "read topic" => &["reader", "consumer", "root"],
+        "use topic" => &["producer", "reader", "consumer", "root"],
         "send" => &["producer", "root"],
         "group" => &["member", "consumer", "root"],
         "consume" => &["consumer", "root"],
@@ -67,13 +76,14 @@ const HTTP_CALLERS: [&str; 12] = [
     "exporter",
 ];
 /// The queue has access keys instead of users. A user's password must not work as a key.
-const QUEUE_CALLERS: [&str; 9] = [
+const QUEUE_CALLERS: [&str; 10] = [
     "anonymous",
     "viewer",
     "operator",
     "other-grantee",
     "other-key",
     "producer",
+    "reader",
     "member",
     "consumer",
     "root",
@@ -114,6 +124,7 @@ impl Fixture {
                 "send:other consume:other group:other",
             ),
             ("producer", "message-keys/producer", "send:orders"),
+            ("reader", "message-keys/reader", "consume:orders"),
             ("member", "message-keys/member", "group:billing"),
             (
                 "consumer",
@@ -395,7 +406,13 @@ fn queue_secret<'f>(fixture: &'f Fixture, caller: &str) -> Option<&'f str> {
 }
 
 fn send_command(fixture: &Fixture, client: &mut remoting::Client, code: i32, caller: &str) -> i32 {
-    let body = br#"{"consumerGroup":"billing"}"#;
+    // The body names the group and the topic in the form of each request.
+    let body = br#"{
+        "consumerGroup": "billing", "group": "billing", "topic": "orders",
+        "mqSet": [{"topic": "orders"}], "subscriptionData": {"topic": "orders"},
+        "consumerDataSet": [{"groupName": "billing", "subscriptionDataSet": [{"topic": "orders"}]}],
+        "acks": [{"c": "billing", "t": "orders", "r": "0", "q": 0, "so": 0, "pt": 0, "it": 0, "b": ""}]
+    }"#;
     // The signature covers the values in the order of their names.
     let mut fields = vec![
         ("AccessKey", caller),
@@ -492,6 +509,10 @@ fn queue_message(method: &str) -> Vec<u8> {
         "Telemetry" => {
             let subscription = proto::Subscription {
                 group,
+                subscriptions: vec![proto::SubscriptionEntry {
+                    topic,
+                    expression: None,
+                }],
                 ..Default::default()
             };
             let settings = proto::Settings {
@@ -504,14 +525,18 @@ fn queue_message(method: &str) -> Vec<u8> {
             }
             .encode_to_vec()
         }
-        // The first field of these requests is the topic.
-        "QueryRoute" | "QueryAssignment" | "EndTransaction" | "RecallMessage" => {
-            proto::QueryRouteRequest {
-                topic,
-                endpoints: None,
-            }
-            .encode_to_vec()
+        "QueryAssignment" => proto::QueryAssignmentRequest {
+            topic,
+            group,
+            endpoints: None,
         }
+        .encode_to_vec(),
+        // The first field of these requests is the topic.
+        "QueryRoute" | "EndTransaction" | "RecallMessage" => proto::QueryRouteRequest {
+            topic,
+            endpoints: None,
+        }
+        .encode_to_vec(),
         "Heartbeat" | "NotifyClientTermination" => {
             proto::NotifyClientTerminationRequest { group }.encode_to_vec()
         }

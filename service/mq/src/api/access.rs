@@ -9,7 +9,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use diwan_auth::{AuthError, QueueKey};
+use diwan_auth::{AuthError, QueueKey, Right};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
@@ -46,6 +46,26 @@ pub(super) enum AccessError {
     Expired(String),
     #[error("this access key lacks permission for this operation on {0}")]
     Forbidden(String),
+}
+
+/// Checks that a key has `right` on a topic or a group. A retry topic belongs to its consumer group,
+/// so it needs the permission for that group.
+pub(super) fn authorize(key: &QueueKey, right: Right, name: &str) -> Result<(), AccessError> {
+    let is_allowed = match (right, name.strip_prefix("%RETRY%")) {
+        (Right::Send | Right::Consume, Some(group)) => key.may(Right::Group, group),
+        _ => key.may(right, name),
+    };
+    if is_allowed {
+        Ok(())
+    } else {
+        Err(AccessError::Forbidden(name.chars().take(300).collect()))
+    }
+}
+
+/// Checks that a key may see the queues and offsets of a topic, which its producers and its
+/// consumers both need.
+pub(super) fn authorize_metadata(key: &QueueKey, topic: &str) -> Result<(), AccessError> {
+    authorize(key, Right::Send, topic).or_else(|_| authorize(key, Right::Consume, topic))
 }
 
 impl Users {

@@ -15,9 +15,10 @@ use http::HeaderMap;
 use jiff::Timestamp;
 
 use super::body::Responder;
+use super::namespace::Names;
 use super::status;
 use crate::api::Messages;
-use crate::api::access::AccessError;
+use crate::api::access::{AccessError, authorize, authorize_metadata};
 use crate::api::clients::Subscription;
 use crate::state::Name;
 
@@ -89,13 +90,44 @@ impl Client {
 
     /// Checks that the client has `right` on the topic or consumer group `name`.
     pub(super) fn may(&self, right: Right, name: &str) -> Result<(), Status> {
-        match &self.user {
-            Some(user) if !user.may(right, name) => {
-                let why = AccessError::Forbidden(name.to_owned());
-                Err(status(Code::Forbidden, why))
-            }
-            _ => Ok(()),
+        self.check_key(|key| authorize(key, right, name))
+    }
+
+    /// Checks that the client may send to `topic` or consume it.
+    pub(super) fn may_see(&self, topic: &str) -> Result<(), Status> {
+        self.check_key(|key| authorize_metadata(key, topic))
+    }
+
+    /// Checks that the client has `right` under at least one of the names of a topic or group.
+    pub(super) fn may_any(&self, right: Right, names: &Names) -> Result<(), Status> {
+        if names.iter().any(|name| self.may(right, name).is_ok()) {
+            return Ok(());
         }
+        self.may(right, &names.plain)
+    }
+
+    /// Checks that the client has the permissions for all topics and groups of a session.
+    pub(super) fn may_own(&self, session: &Session) -> Result<(), Status> {
+        // A producer receives the half messages of its topics in transaction checks.
+        for topic in &session.topics {
+            self.may(Right::Send, topic)?;
+        }
+
+        for (group, subscriptions) in &session.groups {
+            self.may(Right::Group, group)?;
+            for topic in subscriptions.keys() {
+                self.may(Right::Consume, topic)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_key(
+        &self,
+        check: impl FnOnce(&QueueKey) -> Result<(), AccessError>,
+    ) -> Result<(), Status> {
+        let result = self.user.as_deref().map_or(Ok(()), check);
+        result.map_err(|error| status(Code::Forbidden, error))
     }
 }
 
@@ -149,9 +181,15 @@ impl Clients {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Removes the session of a client that has announced its termination.
-    pub(super) fn forget(&self, id: &str) {
-        self.lock().remove(id);
+    /// Removes the session of a client that has announced its termination. Clients choose their own
+    /// IDs, so the caller must have the permissions of that session.
+    pub(super) fn forget(&self, client: &Client) -> Result<(), Status> {
+        let mut sessions = self.lock();
+        if let Some(session) = sessions.get(&client.id) {
+            client.may_own(session)?;
+            sessions.remove(&client.id);
+        }
+        Ok(())
     }
 
     /// Removes a client's session when its stream closes, unless the client has already opened a

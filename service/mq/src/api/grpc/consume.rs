@@ -175,12 +175,11 @@ impl Scope {
         group: Option<&Resource>,
         topic: Option<&Resource>,
     ) -> Result<Self, Status> {
-        let (groups, topics) = (Names::of(group), Names::of(topic));
-        for (right, names) in [(Right::Group, &groups), (Right::Consume, &topics)] {
-            if !names.iter().any(|name| client.may(right, name).is_ok()) {
-                client.may(right, &names.plain)?;
-            }
-        }
+        let groups = Names::of(group);
+        let topics = Names::of(topic);
+
+        client.may_any(Right::Group, &groups)?;
+        client.may_any(Right::Consume, &topics)?;
         Ok(Self { groups, topics })
     }
 

@@ -9,12 +9,14 @@ mod convert;
 mod namespace;
 mod produce;
 mod receipt;
+mod routes;
 mod serve;
 mod settings;
 mod telemetry;
 
 use std::sync::Arc;
 
+use diwan_auth::Right;
 use diwan_rocketmq::proto::{
     Code, HeartbeatRequest, NotifyClientTerminationRequest, Resource, Status, StatusResponse,
 };
@@ -80,8 +82,13 @@ async fn call(
     answer: &Responder,
 ) {
     match method {
-        "QueryRoute" => unary(request, answer, |it| settings::route(messages, it)).await,
-        "QueryAssignment" => unary(request, answer, |it| settings::assignment(messages, it)).await,
+        "QueryRoute" => unary(request, answer, |it| routes::route(messages, client, it)).await,
+        "QueryAssignment" => {
+            unary(request, answer, |it| {
+                routes::assignment(messages, client, it)
+            })
+            .await
+        }
         "Heartbeat" => unary(request, answer, |it| heartbeat(messages, client, it)).await,
         "SendMessage" => unary(request, answer, |it| produce::send(messages, client, it)).await,
         "EndTransaction" => unary(request, answer, |it| produce::end(messages, client, it)).await,
@@ -95,17 +102,7 @@ async fn call(
             unary(request, answer, |it| consume::bury(messages, client, it)).await;
         }
         "NotifyClientTermination" => {
-            unary(
-                request,
-                answer,
-                async |request: NotifyClientTerminationRequest| {
-                    messages.grpc_clients().forget(&client.id);
-                    // Make the client's unacknowledged messages available to other consumers
-                    // immediately.
-                    renew(messages, client, request.group.as_ref(), 0).await
-                },
-            )
-            .await;
+            unary(request, answer, |it| terminate(messages, client, it)).await;
         }
         "SyncLiteSubscription" => {
             let why = "lite topics are not supported";
@@ -135,7 +132,25 @@ async fn heartbeat(
     client: &Client,
     request: HeartbeatRequest,
 ) -> StatusResponse {
-    renew(messages, client, request.group.as_ref(), RENEWED_MS).await
+    let renewed = renew(messages, client, request.group.as_ref(), RENEWED_MS).await;
+    status_response(renewed)
+}
+
+/// Ends a client's session, and makes its unacknowledged messages available to other consumers.
+async fn terminate(
+    messages: &Messages,
+    client: &Client,
+    request: NotifyClientTerminationRequest,
+) -> StatusResponse {
+    let forgotten = messages.grpc_clients().forget(client);
+    let released = renew(messages, client, request.group.as_ref(), 0).await;
+    status_response(forgotten.and(released))
+}
+
+fn status_response(result: Result<(), Status>) -> StatusResponse {
+    StatusResponse {
+        status: Some(result.err().unwrap_or_else(ok)),
+    }
 }
 
 /// Keeps the client's auto-renewed messages invisible for `ms` milliseconds from now.
@@ -144,10 +159,17 @@ async fn renew(
     client: &Client,
     group: Option<&Resource>,
     ms: u64,
-) -> StatusResponse {
-    let mut status = ok();
+) -> Result<(), Status> {
+    let names = Names::of(group);
+    // A producer names no group.
+    if names.plain.is_empty() {
+        return Ok(());
+    }
+    client.may_any(Right::Group, &names)?;
+
     // A client with a namespace may consume both prefixed and plain topics.
-    for group in Names::of(group).iter() {
+    let mut result = Ok(());
+    for group in names.iter() {
         let has_some = {
             let state = messages.state().lock();
             let known = state.group(group);
@@ -160,10 +182,8 @@ async fn renew(
             ms,
         };
         if has_some && let Err(error) = messages.change(renew).await {
-            status = error.into();
+            result = Err(error.into());
         }
     }
-    StatusResponse {
-        status: Some(status),
-    }
+    result
 }

@@ -13,7 +13,7 @@ use super::{convert, namespace, ok, status};
 use crate::api::batch::{Batch, BatchError};
 use crate::api::message::Outgoing;
 use crate::api::{ChangeError, Messages, delay, route};
-use crate::state::{Command, DeliveryTime, Position, Rejection};
+use crate::state::{Command, DeliveryTime, Name, Position, Rejection};
 
 /// Stores all messages of a request, or none.
 ///
@@ -181,7 +181,7 @@ pub(super) async fn recall(
             message_id: String::new(),
         };
     }
-    match messages.recall(&topic, &request.recall_handle).await {
+    match recall_from_any_log(messages, &topic, &request.recall_handle).await {
         Ok(message_id) => RecallMessageResponse {
             status: Some(ok()),
             message_id,
@@ -191,4 +191,19 @@ pub(super) async fn recall(
             message_id: String::new(),
         },
     }
+}
+
+/// A client sends a recall to its access point, whichever log has the message.
+async fn recall_from_any_log(
+    messages: &Messages,
+    topic: &Name,
+    handle: &str,
+) -> Result<String, ChangeError> {
+    for log in messages.all() {
+        match log.recall(topic, handle).await {
+            Err(ChangeError::Refused(Rejection::NotWaiting)) => {}
+            result => return result,
+        }
+    }
+    Err(Rejection::NotWaiting.into())
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use diwan_auth::Right;
 use diwan_rocketmq::proto::{
     Code, PubSub, ReconnectEndpointsCommand, RecoverOrphanedTransactionCommand, Settings, Status,
     Telemetry, TelemetryCommand,
@@ -132,8 +131,7 @@ async fn settle(
         None => {}
     }
     // These settings create the groups and make the client a member.
-    let mut names = session.groups.keys();
-    if let Err(denied) = names.try_for_each(|group| client.may(Right::Group, group)) {
+    if let Err(denied) = client.may_own(&session) {
         answer.send(&TelemetryCommand {
             status: Some(denied),
             command: None,

@@ -110,14 +110,22 @@ fn notify_members(messages: &Messages, group: &Name) {
 
 pub(super) fn unregister(peer: &Peer, request: &Request) -> Outcome {
     let client = request.text("clientID")?;
-    for (field, is_consumer) in [("producerGroup", false), ("consumerGroup", true)] {
-        if let Some(group) = request.command.fields.get(field)
-            && peer.messages.clients().leave(group, client, is_consumer)
-        {
-            let group = Name::from(group);
-            claim::left(&peer.messages, &group);
-            notify_members(&peer.messages, &group);
-        }
+    let clients = peer.messages.clients();
+
+    // A producer group has no permission, so only the producer's own connection may remove it.
+    if let Some(group) = request.optional("producerGroup")
+        && let Some(producer) = clients.producers(group).get(client)
+        && producer.link.id == peer.link.id
+    {
+        clients.leave(group, client, false);
+    }
+
+    if let Some(group) = request.optional("consumerGroup")
+        && clients.leave(group, client, true)
+    {
+        let group = Name::from(group);
+        claim::left(&peer.messages, &group);
+        notify_members(&peer.messages, &group);
     }
     Ok(Reply::ok())
 }

@@ -1,23 +1,23 @@
 //! Authorisation of remoting requests: the permissions that each request type requires.
+//!
+//! Source:
+//! apache/rocketmq:auth/src/main/java/org/apache/rocketmq/auth/authorization/builder/DefaultAuthorizationContextBuilder.java
 
-use std::borrow::Cow;
-
-use diwan_auth::Right;
+use diwan_auth::{QueueKey, Right};
+use diwan_rocketmq::batch_ack;
 use diwan_rocketmq::codes::{request as code, response};
+use serde_json::Value;
 
 use super::request::{Reply, Request, text_of};
 use crate::api::Messages;
-use crate::api::access::AccessError;
-
-/// A required permission and the topic or group to which it applies.
-type Need<'a> = (Right, Cow<'a, str>);
+use crate::api::access::{AccessError, authorize, authorize_metadata};
 
 /// Authenticates a request and checks that its sender has the required permissions.
 pub(super) fn check(messages: &Messages, request: &Request) -> Result<(), Reply> {
     if super::name_server::is_public(request) {
         Ok(())
     } else {
-        check_all(messages, request, || wanted(request))
+        check_key(messages, request, |key| authorize_request(key, request))
     }
 }
 
@@ -28,78 +28,137 @@ pub(super) fn check_topic(
     right: Right,
     topic: &str,
 ) -> Result<(), Reply> {
-    check_all(messages, request, || vec![of_topic(right, topic)])
+    check_key(messages, request, |key| authorize(key, right, topic))
 }
 
-/// Returns the permission required for a topic. A retry topic requires the permission for its
-/// consumer group.
-fn of_topic(right: Right, topic: &str) -> Need<'_> {
-    match topic.strip_prefix("%RETRY%") {
-        Some(group) => (Right::Group, group.into()),
-        None => (right, topic.into()),
-    }
-}
-
-fn check_all<'a>(
+fn check_key(
     messages: &Messages,
     request: &Request,
-    wanted: impl Fn() -> Vec<Need<'a>>,
+    check: impl FnOnce(&QueueKey) -> Result<(), AccessError>,
 ) -> Result<(), Reply> {
     let users = &messages.settings().users;
     if users.is_open() {
         return Ok(());
     }
-    let refused = |why: &dyn ToString| Reply::new(response::NO_PERMISSION, why.to_string());
-    let fields = &request.command.fields;
-    let user = users.of_command(fields.iter(), &request.body);
-    let user = user.map_err(|error| refused(&error))?;
-    match wanted()
-        .iter()
-        .find(|(right, name)| !user.may(*right, name))
-    {
-        None => Ok(()),
-        Some((_, name)) => Err(refused(&AccessError::Forbidden(name.to_string()))),
+
+    let key = users.of_command(request.command.fields.iter(), &request.body);
+    key.and_then(|key| check(&key))
+        .map_err(|error| Reply::new(response::NO_PERMISSION, error))
+}
+
+fn authorize_request(key: &QueueKey, request: &Request) -> Result<(), AccessError> {
+    let field = |name: &str| request.command.fields.get(name).unwrap_or_default();
+    let if_present = |right, name| {
+        let value = request.optional(name);
+        value.map_or(Ok(()), |value| authorize(key, right, value))
+    };
+
+    match request.command.code {
+        code::SEND_MESSAGE | code::SEND_REPLY_MESSAGE | code::RECALL_MESSAGE => {
+            authorize(key, Right::Send, field("topic"))
+        }
+        code::SEND_MESSAGE_V2 | code::SEND_BATCH_MESSAGE | code::SEND_REPLY_MESSAGE_V2 => {
+            authorize(key, Right::Send, field("b"))
+        }
+        code::PULL_MESSAGE
+        | code::LITE_PULL_MESSAGE
+        | code::POP_MESSAGE
+        | code::PEEK_MESSAGE
+        | code::NOTIFICATION
+        | code::QUERY_CONSUMER_OFFSET
+        | code::UPDATE_CONSUMER_OFFSET => {
+            authorize_consumer(key, field("consumerGroup"), [field("topic")])
+        }
+        code::ACK_MESSAGE | code::CHANGE_MESSAGE_INVISIBLETIME => {
+            authorize_receipt(key, field("consumerGroup"), field("topic"))
+        }
+        // The handler rejects a malformed body.
+        code::BATCH_ACK_MESSAGE => (batch_ack::read(&request.body).iter().flatten())
+            .try_for_each(|ack| authorize_receipt(key, &ack.group, &ack.topic)),
+        code::GET_CONSUME_STATS => {
+            let topics = field("topicList").split(';').chain([field("topic")]);
+            let topics = topics.filter(|topic| !topic.is_empty());
+            authorize_consumer(key, field("consumerGroup"), topics)
+        }
+        code::GET_CONSUMER_LIST_BY_GROUP | code::GET_CONSUMER_CONNECTION_LIST => {
+            authorize(key, Right::Group, field("consumerGroup"))
+        }
+        code::UNREGISTER_CLIENT => if_present(Right::Group, "consumerGroup"),
+        code::HEART_BEAT
+        | code::LOCK_BATCH_MQ
+        | code::UNLOCK_BATCH_MQ
+        | code::CHECK_CLIENT_CONFIG
+        | code::QUERY_ASSIGNMENT => authorize_body(key, request),
+        code::QUERY_MESSAGE => authorize(key, Right::Consume, field("topic")),
+        code::GET_MAX_OFFSET
+        | code::GET_MIN_OFFSET
+        | code::SEARCH_OFFSET_BY_TIMESTAMP
+        | code::GET_EARLIEST_MSG_STORETIME
+        | code::GET_TOPIC_STATS_INFO => authorize_metadata(key, field("topic")),
+        // These requests identify a message by its position. Their handlers check its topic.
+        code::CONSUMER_SEND_MSG_BACK => authorize(key, Right::Group, field("group")),
+        code::VIEW_MESSAGE_BY_ID => if_present(Right::Consume, "topic"),
+        code::END_TRANSACTION => Ok(()),
+        _ => authorize(key, Right::Admin, ""),
     }
 }
 
-/// Returns the permissions that a request requires.
-fn wanted(request: &Request) -> Vec<Need<'_>> {
-    let field = |name: &str| request.command.fields.get(name).unwrap_or_default();
-    let group = || vec![(Right::Group, field("consumerGroup").into())];
+fn authorize_consumer<'a>(
+    key: &QueueKey,
+    group: &str,
+    topics: impl IntoIterator<Item = &'a str>,
+) -> Result<(), AccessError> {
+    authorize(key, Right::Group, group)?;
+    (topics.into_iter()).try_for_each(|topic| authorize(key, Right::Consume, topic))
+}
+
+/// Authorises a request about a popped message.
+fn authorize_receipt(key: &QueueKey, group: &str, topic: &str) -> Result<(), AccessError> {
+    // For a retry, the Java client names `%RETRY%GROUP_TOPIC` or `%RETRY%GROUP+TOPIC`.
+    // Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/KeyBuilder.java
+    let suffix = topic
+        .strip_prefix("%RETRY%")
+        .and_then(|it| it.strip_prefix(group));
+    let is_own_retry = suffix.is_some_and(|suffix| suffix.starts_with(['_', '+']));
+
+    authorize_consumer(key, group, (!is_own_retry).then_some(topic))
+}
+
+/// Authorises a request whose JSON body names its groups and topics.
+fn authorize_body(key: &QueueKey, request: &Request) -> Result<(), AccessError> {
+    // The handler rejects a malformed body.
+    let Ok(body) = request.json() else {
+        return Ok(());
+    };
+
     match request.command.code {
-        code::SEND_MESSAGE | code::SEND_REPLY_MESSAGE | code::RECALL_MESSAGE => {
-            vec![of_topic(Right::Send, field("topic"))]
+        code::HEART_BEAT => list_elements(&body["consumerDataSet"]).try_for_each(|consumer| {
+            let topics = topics_of(&consumer["subscriptionDataSet"]);
+            authorize_consumer(key, text_of(consumer, "groupName"), topics)
+        }),
+        code::LOCK_BATCH_MQ | code::UNLOCK_BATCH_MQ => authorize_consumer(
+            key,
+            text_of(&body, "consumerGroup"),
+            topics_of(&body["mqSet"]),
+        ),
+        code::CHECK_CLIENT_CONFIG => {
+            let topic = text_of(&body["subscriptionData"], "topic");
+            authorize_consumer(key, text_of(&body, "group"), [topic])
         }
-        code::SEND_MESSAGE_V2 | code::SEND_BATCH_MESSAGE | code::SEND_REPLY_MESSAGE_V2 => {
-            vec![of_topic(Right::Send, field("b"))]
-        }
-        code::PULL_MESSAGE | code::LITE_PULL_MESSAGE | code::POP_MESSAGE => {
-            let mut wanted = group();
-            wanted.push(of_topic(Right::Consume, field("topic")));
-            wanted
-        }
-        code::QUERY_CONSUMER_OFFSET
-        | code::UPDATE_CONSUMER_OFFSET
-        | code::ACK_MESSAGE
-        | code::CHANGE_MESSAGE_INVISIBLETIME
-        | code::GET_CONSUMER_LIST_BY_GROUP => group(),
-        code::CONSUMER_SEND_MSG_BACK => vec![(Right::Group, field("group").into())],
-        code::HEART_BEAT | code::LOCK_BATCH_MQ | code::UNLOCK_BATCH_MQ => {
-            let groups = groups(request).into_iter();
-            groups.map(|name| (Right::Group, name.into())).collect()
-        }
-        // The handler checks the permission, because it depends on the half message's topic.
-        code::END_TRANSACTION => Vec::new(),
-        // These requests reveal no message content.
-        code::UNREGISTER_CLIENT
-        | code::CHECK_CLIENT_CONFIG
-        | code::QUERY_ASSIGNMENT
-        | code::GET_MAX_OFFSET
-        | code::GET_MIN_OFFSET
-        | code::SEARCH_OFFSET_BY_TIMESTAMP
-        | code::GET_EARLIEST_MSG_STORETIME => Vec::new(),
-        _ => vec![(Right::Admin, "".into())],
+        _ => authorize_consumer(
+            key,
+            text_of(&body, "consumerGroup"),
+            [text_of(&body, "topic")],
+        ),
     }
+}
+
+fn list_elements(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn topics_of(list: &Value) -> impl Iterator<Item = &str> {
+    list_elements(list).map(|element| text_of(element, "topic"))
 }
 
 /// Describes an admin change for the audit log. Returns `None` for other requests.
@@ -156,33 +215,35 @@ fn listed(request: &Request, list: &str, name: &str) -> String {
     }
 }
 
-/// Returns the consumer groups that a request body names. The handler rejects a malformed body
-/// later.
-fn groups(request: &Request) -> Vec<String> {
-    let Ok(body) = request.json() else {
-        return Vec::new();
-    };
-    let consumers = body["consumerDataSet"].as_array().into_iter().flatten();
-    let groups = consumers.map(|one| text_of(one, "groupName"));
-    let own = [text_of(&body, "consumerGroup")];
-    let groups = groups.chain(own).filter(|name| !name.is_empty());
-    groups.map(str::to_owned).collect()
-}
-
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test")]
     use diwan_rocketmq::Command;
 
     use super::*;
 
     #[test]
-    fn retries_are_their_own_groups_alone() {
-        for code in [code::PULL_MESSAGE, code::POP_MESSAGE, code::SEND_MESSAGE] {
+    fn a_retry_topic_needs_the_permission_for_its_group() {
+        let key = QueueKey::parse("secret send:* consume:* group:shop").unwrap();
+
+        for (code, topic, is_allowed) in [
+            (code::PULL_MESSAGE, "%RETRY%shop", true),
+            (code::PULL_MESSAGE, "%RETRY%billing", false),
+            (code::POP_MESSAGE, "%RETRY%billing", false),
+            (code::POP_MESSAGE, "%RETRY%shop_orders", false),
+            (code::SEND_MESSAGE, "%RETRY%billing", false),
+            (code::QUERY_MESSAGE, "%RETRY%billing", false),
+            (code::ACK_MESSAGE, "%RETRY%shop_orders", true),
+            (code::ACK_MESSAGE, "%RETRY%shop+orders", true),
+            (code::ACK_MESSAGE, "%RETRY%shopping", false),
+        ] {
             let mut command = Command::request(code, 0);
-            command.fields.add("consumerGroup", "stranger");
-            command.fields.add("topic", "%RETRY%billing");
+            command.fields.add("consumerGroup", "shop");
+            command.fields.add("topic", topic);
             let body = bytes::Bytes::new();
-            assert!(wanted(&Request { command, body }).contains(&(Right::Group, "billing".into())));
+
+            let result = authorize_request(&key, &Request { command, body });
+            assert_eq!(result.is_ok(), is_allowed, "{code} {topic}");
         }
     }
 }
