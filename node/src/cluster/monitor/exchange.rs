@@ -74,9 +74,14 @@ impl Monitor {
     pub(super) async fn keep_exchanging(self, node: PeerId) {
         let started = Instant::now();
         loop {
-            let has_reported = self.exchange(&node, ASK_TIMEOUT).await;
+            let mut has_reported = self.exchange(&node, ASK_TIMEOUT).await;
             // Earlier releases and JRaft nodes send no reports.
             let has_responded = has_reported || self.node.ping(node.clone(), ASK_TIMEOUT).await;
+            if has_responded && !has_reported {
+                // The connection may have opened just now, and readiness needs the first report.
+                has_reported = self.exchange(&node, ASK_TIMEOUT).await;
+            }
+
             let is_down = !has_responded && refuses_connections(&node).await;
             self.record_contact(&node, has_responded, is_down);
 
