@@ -142,6 +142,33 @@ fn the_queue_is_repaired_from_any_member() {
     assert_has(follower, MESSAGES);
 }
 
+#[test]
+fn a_stopped_member_with_the_only_good_copy_is_removed_only_with_accepted_loss() {
+    let root = tempfile::tempdir().unwrap();
+    let mut nodes = Cluster::start(root.path(), 3, |_| builder("mq", 0));
+    fill_queue(&nodes);
+
+    for node in nodes.iter_mut() {
+        node.kill();
+    }
+    for node in &mut nodes[..2] {
+        delete(&segments(node)[0]);
+        node.restart();
+    }
+    for node in &nodes[..2] {
+        wait_for_metric(node, DAMAGED, |files| files > 0.0);
+    }
+
+    let (code, _, error) = nodes[0].cli(&["cluster", "remove", &nodes[2].id]);
+    assert!(code == 1 && error.contains("only good copy"), "{error}");
+
+    let output = eventually("the removal", || {
+        let result = nodes[0].cli(&["cluster", "remove", &nodes[2].id, "--accept-loss"]);
+        (result.0 == 0).then(|| result.1.clone()).ok_or(result)
+    });
+    assert!(output.contains("Keep the data directory"), "{output}");
+}
+
 /// Rewrites the parts of a backup with valid checksums. `edit` returns false to omit a part.
 fn edit_backup(backup: &[u8], mut edit: impl FnMut(u8, &mut Vec<u8>) -> bool) -> Vec<u8> {
     let (name, mut rest) = backup.split_at("DIWAN BACKUP 1\n".len());

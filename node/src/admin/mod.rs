@@ -300,7 +300,7 @@ async fn cluster_change(admin: Admin, call: Call) -> Result<Response, ApiError> 
         result.map_err(|error| conflict(error.to_string()))?
     } else {
         let change = cluster::Change::parse(change, &query).map_err(ApiError::invalid)?;
-        let result = cluster::apply(&admin.node, &admin.monitor, &change, query.wait_ms).await;
+        let result = cluster::apply(&admin.node, &admin.monitor, &change, &query).await;
         result.map_err(|why| conflict(why.to_owned()))?
     };
     let audit_outcome = (!result.done).then_some(Extension(NotDone));

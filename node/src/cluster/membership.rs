@@ -21,7 +21,8 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 const ONLY_GOOD_COPY: &str = "all other reachable members have damaged files, so this node may have \
-    the only good copy; repair the files that `diwan cluster status` lists first";
+    the only good copy; start it and wait until `diwan cluster status` lists no damaged file, or \
+    add --accept-loss if its disk is lost";
 
 /// A change to the members of all groups.
 #[derive(Debug, PartialEq, Eq)]
@@ -102,10 +103,10 @@ pub(crate) async fn apply(
     node: &NodeHandle,
     monitor: &Monitor,
     change: &Change,
-    wait_ms: Option<u64>,
+    query: &MembershipQuery,
 ) -> Result<MembershipResult, &'static str> {
     let mut last_progress = Instant::now();
-    let wait = wait_ms.map_or(START_TIMEOUT, Duration::from_millis);
+    let wait = query.wait_ms.map_or(START_TIMEOUT, Duration::from_millis);
     let (mut rows, mut done) = (Vec::new(), true);
     let (groups, unknown) = groups(node).await;
     if groups.is_empty() {
@@ -130,7 +131,8 @@ pub(crate) async fn apply(
     let members: BTreeSet<&String> = groups.iter().flat_map(|(_, voters)| voters).collect();
     let reports = probe(node, members, ASK_TIMEOUT).await;
     if let (Some(old), _) = change.peers()
-        && has_the_only_good_copy(old, &reports)
+        && query.accept_loss.as_deref() != Some("yes")
+        && may_have_the_only_good_copy(old, &reports)
     {
         return Err(ONLY_GOOD_COPY);
     }
@@ -209,21 +211,29 @@ pub(crate) async fn apply(
     })
 }
 
-fn has_the_only_good_copy(
+/// Returns whether a log is damaged on all other reachable members, but is not known to be damaged
+/// on `member`. An unreachable member may only be stopped.
+fn may_have_the_only_good_copy(
     member: &PeerId,
     reports: &BTreeMap<String, Result<NodeReport, String>>,
 ) -> bool {
-    let Some(Ok(leaving)) = reports.get(&member.to_string()) else {
+    let name = member.to_string();
+    let Some(leaving) = reports.get(&name) else {
         return false;
     };
+    let is_damaged_on_leaving = |log| {
+        leaving
+            .as_ref()
+            .is_ok_and(|it| it.damaged_logs.contains(log))
+    };
+
     let others = reports
         .values()
         .flatten()
-        .filter(|report| report.name != leaving.name);
-
+        .filter(|report| report.name != name);
     let mut damaged_elsewhere = others.clone().flat_map(|report| &report.damaged_logs);
     damaged_elsewhere.any(|log| {
-        !leaving.damaged_logs.contains(log)
+        !is_damaged_on_leaving(log)
             && others
                 .clone()
                 .all(|report| report.damaged_logs.contains(log))

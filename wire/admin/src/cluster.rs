@@ -71,7 +71,8 @@ pub struct MembershipQuery {
     pub peer: Option<String>,
     /// The node that replaces `peer`.
     pub with: Option<String>,
-    /// Confirms that data may be lost. `recover` requires the value `yes`.
+    /// Confirms that data may be lost. `recover` requires the value `yes`, and so does the removal of
+    /// a node that may have the only good copy of a file.
     pub accept_loss: Option<String>,
     /// The maximum time to wait for a new node to start. The default is 30 seconds.
     pub wait_ms: Option<u64>,

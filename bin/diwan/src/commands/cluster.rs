@@ -35,16 +35,12 @@ enum Command {
     Add(NewNode),
     /// Remove a node from the cluster, whether it is running or not
     #[command(aliases = ["delete", "rm"])]
-    Remove {
-        /// Member to remove: IP, or IP:PORT if its port is not 8701
-        #[arg(value_name = "NODE", value_parser = node_name)]
-        old: PeerId,
-    },
+    #[command(mut_arg("old", |old| old.value_name("NODE")))]
+    Remove(OldNode),
     /// Replace a member with a new node in one step
     Replace {
-        /// Member to remove: IP, or IP:PORT if its port is not 8701
-        #[arg(value_parser = node_name)]
-        old: PeerId,
+        #[command(flatten)]
+        old: OldNode,
         #[command(flatten)]
         new: NewNode,
     },
@@ -54,6 +50,16 @@ enum Command {
         #[arg(long, required = true)]
         accept_loss: bool,
     },
+}
+
+#[derive(Args)]
+struct OldNode {
+    /// Member to remove: IP, or IP:PORT if its port is not 8701
+    #[arg(value_parser = node_name)]
+    old: PeerId,
+    /// Remove the member even if it may have the only good copy of a damaged file
+    #[arg(long)]
+    accept_loss: bool,
 }
 
 #[derive(Args)]
@@ -78,23 +84,32 @@ impl Run for Cluster {
     const ABOUT: &'static str = "Show the health of the cluster, and add or remove nodes";
 
     fn run(mut self) -> Result<ExitCode> {
-        let (change, peer, with, wait_ms) = match self.command {
+        let (change, old, new) = match self.command {
             Command::Status { check } => {
                 let request = self.node.api("/cluster").get(&[]);
                 let is_healthy = request.print_and_return(status)?.problems().is_empty();
                 return Ok(crate::exit_code(is_healthy || !check));
             }
-            Command::Recover { .. } => ("recover", None, None, None),
-            Command::Add(new) => ("add", Some(new.new), None, Some(new.wait)),
-            Command::Remove { old } => ("remove", Some(old), None, None),
-            Command::Replace { old, new } => ("replace", Some(old), Some(new.new), Some(new.wait)),
+            Command::Recover { .. } => ("recover", None, None),
+            Command::Add(new) => ("add", None, Some(new)),
+            Command::Remove(old) => ("remove", Some(old), None),
+            Command::Replace { old, new } => ("replace", Some(old), Some(new)),
         };
+
+        let accepts_loss = change == "recover" || old.as_ref().is_some_and(|old| old.accept_loss);
+        let wait_ms = new.as_ref().map(|new| new.wait);
+        let peers = old
+            .map(|old| old.old)
+            .into_iter()
+            .chain(new.map(|new| new.new));
+        let mut peers = peers.map(|peer| peer.to_string());
         let query = MembershipQuery {
-            peer: peer.map(|peer| peer.to_string()),
-            with: with.map(|peer| peer.to_string()),
-            accept_loss: (change == "recover").then(|| "yes".to_owned()),
+            peer: peers.next(),
+            with: peers.next(),
+            accept_loss: accepts_loss.then(|| "yes".to_owned()),
             wait_ms,
         };
+
         self.node.request_timeout = self.node.request_timeout.max(CHANGE_TIMEOUT_MS);
         let waiting = progress::waiting("Changing the members:");
         let request = self.node.api("/cluster").post(&[change]);
