@@ -35,6 +35,7 @@ mod mq_delivery;
 mod mq_federation;
 mod mq_groups;
 mod mq_grpc;
+mod mq_outages;
 mod mq_permissions;
 mod mq_pop_requests;
 mod mq_queries;

@@ -24,7 +24,7 @@ use crate::support::{diwan, node_builder};
 /// Messages of this size fill a segment of 16 MiB after 32 sends.
 const BODY_BYTES: usize = 512 << 10;
 
-fn start(root: &Path, host: &str, settings: &[(&str, &str)], more: &[&str]) -> Node {
+pub fn start(root: &Path, host: &str, settings: &[(&str, &str)], more: &[&str]) -> Node {
     let builder = settings
         .iter()
         .fold(node_builder(), |builder, (name, value)| {

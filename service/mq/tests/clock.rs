@@ -104,6 +104,8 @@ fn pop(log: &mut Log) -> Vec<Delivery> {
         from_first: true,
         renews: false,
         attempt: 0,
+        is_ordered: false,
+        id: 0,
     };
     match log.apply(Command::Pop(pop)) {
         CommandResult::Popped(deliveries) => deliveries,

@@ -7,9 +7,9 @@ use diwan_mq::state::{
 
 use crate::log::{Log, message};
 
-const HIDDEN_MS: u64 = 10_000;
+pub const HIDDEN_MS: u64 = 10_000;
 
-fn pop(count: u32) -> Pop {
+pub fn pop(count: u32) -> Pop {
     Pop {
         group: "g".into(),
         topic: "t".into(),
@@ -21,11 +21,13 @@ fn pop(count: u32) -> Pop {
         renews: false,
         from_first: false,
         attempt: 0,
+        is_ordered: false,
+        id: 0,
     }
 }
 
 impl Log {
-    fn pop(&mut self, pop: Pop) -> Vec<Delivery> {
+    pub fn pop(&mut self, pop: Pop) -> Vec<Delivery> {
         match self.apply(Command::Pop(pop)) {
             CommandResult::Popped(found) => found,
             other => panic!("{other:?}"),
@@ -33,7 +35,7 @@ impl Log {
     }
 
     /// Pops messages and returns each body with its delivery attempt.
-    fn popped(&mut self, count: u32) -> Vec<(String, u32)> {
+    pub fn popped(&mut self, count: u32) -> Vec<(String, u32)> {
         let found = self.pop(pop(count));
         found
             .iter()
@@ -41,20 +43,20 @@ impl Log {
             .collect()
     }
 
-    fn ack(&mut self, receipt: Receipt) -> Result<(), Rejection> {
+    pub fn ack(&mut self, receipt: Receipt) -> Result<(), Rejection> {
         match self.apply(Command::Ack(vec![receipt])) {
             CommandResult::Each(outcomes) => outcomes[0].clone(),
             other => panic!("{other:?}"),
         }
     }
 
-    fn offset(&self) -> Option<u64> {
+    pub fn offset(&self) -> Option<u64> {
         let state = self.state.lock();
         state.group("g")?.progress("t", 0)?.offset
     }
 }
 
-fn group(retries_max: u32, is_ordered: bool) -> Command {
+pub fn group(retries_max: u32, is_ordered: bool) -> Command {
     Command::Group(GroupConfig {
         retries_max,
         is_ordered,

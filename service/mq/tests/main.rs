@@ -2,11 +2,14 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod clock;
+mod deletion;
 mod groups;
 mod log;
 mod messages;
 mod mixed;
+mod release;
 mod retention;
 mod sealing;
 mod segments;
+mod topic_retention;
 mod worlds;

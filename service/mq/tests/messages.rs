@@ -207,12 +207,32 @@ fn half_messages_are_seen_only_once_committed() {
     assert_eq!(asked(&mut log), 0);
     log.wait(1);
     assert_eq!(asked(&mut log), 1);
-    log.wait(14 * 30_000);
-    assert_eq!(asked(&mut log), 14);
-    log.wait(30_000);
+
+    // Checks that no node has sent do not count.
+    log.wait(100 * 30_000);
+    assert_eq!(asked(&mut log), 100);
+    for sent in 1..=15 {
+        assert_eq!(log.state.lock().half(forgotten).unwrap().checks, sent - 1);
+        log.apply_all(&[Command::Checked(forgotten), Command::Checked(forgotten)]);
+        log.restore();
+        log.wait(30_000);
+        assert_eq!(asked(&mut log), usize::from(sent < 15));
+    }
     assert_eq!(log.bodies("t", 0), ["committed"]);
     assert_eq!(log.bodies("TRANS_CHECK_MAX_TIME_TOPIC", 0), ["forgotten"]);
     assert_eq!(log.state.lock().halves().count(), 0);
+}
+
+#[test]
+fn before_version_5_every_due_check_counts() {
+    let mut log = Log::at_version(4);
+    let place = log.put(half("forgotten")).place;
+    log.wait(6_000);
+    log.apply(Command::Checked(place));
+    assert_eq!(log.state.lock().half(place).unwrap().checks, 1);
+
+    log.wait(15 * 30_000);
+    assert_eq!(log.bodies("TRANS_CHECK_MAX_TIME_TOPIC", 0), ["forgotten"]);
 }
 
 #[test]

@@ -54,6 +54,8 @@ impl World {
             renews: false,
             from_first: false,
             attempt: 0,
+            is_ordered: false,
+            id: 0,
         }));
         let CommandResult::Popped(found) = popped else {
             panic!("{popped:?}");

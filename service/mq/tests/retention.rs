@@ -11,14 +11,14 @@ use crate::log::{Log, message};
 
 const HOUR: u64 = 3_600_000;
 
-fn commit(log: &mut Log, group: &str, queue: u32, offset: u64) {
+pub fn commit(log: &mut Log, group: &str, queue: u32, offset: u64) {
     log.apply(Command::Consumed {
         group: group.into(),
         offsets: vec![("t".into(), queue, offset)],
     });
 }
 
-fn committed(log: &Log, group: &str, queue: u32) -> Option<u64> {
+pub fn committed(log: &Log, group: &str, queue: u32) -> Option<u64> {
     log.state.lock().group(group)?.progress("t", queue)?.offset
 }
 
@@ -45,6 +45,10 @@ pub fn drop_queue(log: &mut Log, queue: u32) {
 
 /// Runs expiry to completion, and returns the number of commands.
 pub fn expire(log: &mut Log, keep_ms: u64) -> usize {
+    expire_with_limit(log, keep_ms, None)
+}
+
+pub fn expire_with_limit(log: &mut Log, keep_ms: u64, keep_ms_max: Option<u64>) -> usize {
     let rule = Retention {
         keep_ms,
         even_unconsumed: false,
@@ -54,6 +58,7 @@ pub fn expire(log: &mut Log, keep_ms: u64) -> usize {
     let batch = |from| Command::ExpireBatch {
         rule,
         horizon_ms: 72 * HOUR,
+        keep_ms_max,
         from,
     };
     while let CommandResult::Resume(topic, queue) = log.apply(batch(from)) {
@@ -91,7 +96,13 @@ fn sealed_messages_expire_by_runs_and_only_when_consumed() {
 
 #[test]
 fn expiry_deletes_a_large_backlog_in_bounded_batches() {
-    let mut log = Log::default();
+    // Log version 4 also expires the keys.
+    for (version, batches) in [(4, 3), (5, 2)] {
+        expire_a_large_backlog(Log::at_version(version), batches);
+    }
+}
+
+fn expire_a_large_backlog(mut log: Log, batches: usize) {
     for queue in [0, 1] {
         let put = Command::Put(
             Put {
@@ -106,7 +117,7 @@ fn expiry_deletes_a_large_backlog_in_bounded_batches() {
     commit(&mut log, "g", 1, 29_999);
     log.wait(2 * HOUR);
     let before = log.state.lock().frozen();
-    assert_eq!(expire(&mut log, HOUR), 3);
+    assert_eq!(expire(&mut log, HOUR), batches);
     let firsts = |state: &Broker| -> Vec<u64> {
         let queues = state.topic("t").unwrap().queues();
         queues.map(|(_, queue)| queue.first()).collect()

@@ -36,6 +36,8 @@ fn pop(log: &mut Log, count: u32) -> Vec<diwan_mq::state::Delivery> {
         hide_ms: 1_000,
         renews: false,
         attempt: 0,
+        is_ordered: false,
+        id: 0,
         from_first: true,
     })) else {
         unreachable!()

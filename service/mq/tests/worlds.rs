@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use diwan_log::LogTime;
 use diwan_mq::state::{
-    Broker, Command, CommandResult, DeliveryTime, GroupConfig, Load, Object, Pop, Position, Put,
-    Receipt, Record, Records, TopicConfig, Unique, VERSION,
+    Broker, Checks, Command, CommandResult, DeliveryTime, GroupConfig, Load, Object, Pop, Position,
+    Put, Receipt, Record, Records, Release, TopicConfig, Unique, VERSION,
 };
 use diwan_sim::Random;
 use diwan_sim::service::{Script, live};
@@ -31,6 +31,8 @@ struct World {
     /// Outcome of each decided transaction, by message number. True means committed.
     decided: BTreeMap<u32, bool>,
     given: Vec<Receipt>,
+    /// Number of pops so far. It is also the ID of the last one.
+    pops: u64,
     /// Group, queue and offset of each message that was, or may have been, acknowledged.
     done: BTreeSet<(usize, u32, u64)>,
     /// Latest observed time of the log, in milliseconds.
@@ -61,6 +63,11 @@ struct World {
 }
 
 impl World {
+    fn next_pop_id(&mut self) -> u64 {
+        self.pops += 1;
+        self.pops
+    }
+
     /// Returns the records that have entered a queue since the last observation.
     fn new_records(&self, state: &Broker, queue: u32) -> Vec<Record> {
         let (known, mut new) = (self.records.get(&queue).map_or(0, Vec::len), Vec::new());
@@ -154,6 +161,14 @@ impl Script for World {
                     ..GroupConfig::new(GROUPS[nth])
                 });
             }
+            // No node sends checks, so the half messages that stay undecided must end without them.
+            4 => {
+                return Command::Checks(Checks {
+                    first_ms: 600_000,
+                    count_max: 0,
+                    ..Checks::default()
+                });
+            }
             _ => {}
         }
         if random.chance(1, 3)
@@ -220,6 +235,13 @@ impl Script for World {
                     offsets: vec![("t".into(), queue, offset)],
                 }
             }
+            // The pop may be unknown, or belong to the other group.
+            12 if random.chance(1, 2) => Command::Release(Release {
+                group: (*random.pick(&GROUPS)).into(),
+                topic: "t".into(),
+                pop: self.pops.saturating_sub(random.below(3)).max(1),
+                sent: Vec::new(),
+            }),
             _ => Command::Pop(Pop {
                 group: (*random.pick(&GROUPS)).into(),
                 topic: "t".into(),
@@ -231,6 +253,8 @@ impl Script for World {
                 renews: false,
                 from_first: false,
                 attempt: 0,
+                is_ordered: false,
+                id: self.next_pop_id(),
             }),
         }
     }

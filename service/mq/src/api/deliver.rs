@@ -12,7 +12,7 @@ use super::message::{PROPERTIES_BYTES_MAX, REGION};
 use super::{Messages, delay};
 use crate::segment::{Access, SegmentError, Store};
 use crate::state::{
-    Copied, DeliveryTime, Half, Location, Name, Position, Segment, StoredMessage, Target,
+    Copied, DeliveryTime, Location, Name, Position, Segment, StoredMessage, Target, UNDECIDED_TOPIC,
 };
 
 /// Maximum size of the cache of recently read log entries, in bytes.
@@ -188,6 +188,10 @@ impl Messages {
             // The consumer derives the name of the reply topic from this cluster name.
             properties.set(key::CLUSTER, &*self.settings().cluster);
         }
+        if **topic == *UNDECIDED_TOPIC {
+            properties.set(key::REAL_TOPIC, &*message.topic);
+            properties.set(key::REAL_QUEUE, message.queue.to_string());
+        }
         let mut reconsume_times = message.reconsume_times;
         if let Some(copied) = &copied {
             let id = OffsetId {
@@ -224,17 +228,6 @@ impl Messages {
         }))
     }
 
-    /// Returns the half message at `place`, or `None` if there is no undecided transaction there.
-    pub(super) async fn half(&self, place: Position) -> Option<Half> {
-        let look = || self.state().lock().half(place).cloned();
-        if look().is_none() {
-            // The producer may have received the leader's response before this node applied the
-            // entry.
-            self.read().await;
-        }
-        look()
-    }
-
     /// Returns whether the message at `offset` has been deleted from its queue.
     pub(super) fn is_gone(&self, topic: &str, queue: u32, offset: u64) -> bool {
         let state = self.state().lock();
@@ -267,16 +260,20 @@ impl Messages {
             Some(copied) => crate::state::retry_topic(&copied.group),
             None => message.topic,
         };
-        let found = if is_waiting {
-            Some((message.queue, 0))
-        } else {
-            let name = topic.clone();
-            let found = self.look_up(move |reader| reader.find(Some(&name), place));
-            found.await?.map(|found| (found.queue, found.offset))
-        };
-        match found {
-            Some((queue, offset)) => self.message(&topic, queue, offset, place).await,
-            None => Ok(None),
+        if is_waiting {
+            return self.message(&topic, message.queue, 0, place).await;
         }
+
+        // A half message enters either its own topic or that of the undecided ones.
+        let was_half = message.sys_flag & sys_flag::TRANSACTION == sys_flag::PREPARED;
+        for topic in std::iter::once(topic).chain(was_half.then(|| UNDECIDED_TOPIC.into())) {
+            let lookup = self.look_up(move |reader| reader.find(Some(&topic), place));
+            if let Some(found) = lookup.await? {
+                return self
+                    .message(&found.topic, found.queue, found.offset, place)
+                    .await;
+            }
+        }
+        Ok(None)
     }
 }

@@ -130,7 +130,7 @@ impl Messages {
 
             let totals = || self.state().lock().totals().clone();
             let before = totals();
-            self.delete_expired(rule, rule.keep_ms).await;
+            self.delete_expired(rule, None).await;
             // Wait until this node has applied the deletions, so that its totals include them.
             self.read().await;
             let lost = totals().lost.saturating_sub(before.lost);
@@ -154,7 +154,12 @@ impl Messages {
                 Some(share) if share > disk_percent && self.expires_early() => {
                     // Halve the retention time on each pass, so that the oldest messages are
                     // deleted first and no more are deleted than necessary.
-                    sooner_ms = (sooner_ms.min(rule.keep_ms) / 2).max(KEEP_MS_MIN);
+                    let longest_ms = self
+                        .frozen()
+                        .longest_keep_ms()
+                        .unwrap_or(0)
+                        .max(rule.keep_ms);
+                    sooner_ms = (sooner_ms.min(longest_ms) / 2).max(KEEP_MS_MIN);
                     let oldest_topic = self.oldest_topic().await;
                     tracing::warn!(
                         share,
@@ -169,7 +174,7 @@ impl Messages {
         }
     }
 
-    fn retention_policy(&self) -> Option<RetentionPolicy> {
+    pub(super) fn retention_policy(&self) -> Option<RetentionPolicy> {
         let settings = self.settings();
         RetentionPolicy::of(&settings.members.borrow(), &settings.view)
     }
@@ -188,8 +193,12 @@ impl Messages {
 
     /// Submits the commands that delete expired messages. No other function submits them. After a
     /// failure, the next periodic call deletes the remaining messages.
-    async fn delete_expired(&self, rule: Retention, horizon_ms: u64) {
+    async fn delete_expired(&self, mut rule: Retention, keep_ms_max: Option<u64>) {
         let host = &self.0.host;
+        let horizon_ms = rule.keep_ms;
+        // Log versions before 5 ignore `keep_ms_max`.
+        rule.keep_ms = rule.keep_ms.min(keep_ms_max.unwrap_or(u64::MAX));
+
         if !self.state().lock().has_version_4() {
             let expire = Command::Expire {
                 keep_ms: rule.keep_ms,
@@ -202,6 +211,7 @@ impl Messages {
         let batch = |from| Command::ExpireBatch {
             rule,
             horizon_ms,
+            keep_ms_max,
             from,
         };
         let mut from = None;
@@ -214,13 +224,13 @@ impl Messages {
     /// retention time has passed.
     async fn expire_consumed(&self, configured: Retention, keep_ms: u64) {
         let rule = Retention {
-            keep_ms,
+            keep_ms: configured.keep_ms,
             even_unconsumed: false,
             // Messages that no group reads are unconsumed, so they are deleted early only if the
             // operator has set `mq.drop_unconsumed`.
             keeps_unread: configured.keeps_unread || !configured.even_unconsumed,
         };
-        self.delete_expired(rule, configured.keep_ms).await;
+        self.delete_expired(rule, Some(keep_ms)).await;
         // Disk space is freed only when a snapshot lets the log be truncated. From log version 4
         // on, sealing requests that snapshot.
         if !self.state().lock().has_version_4() {

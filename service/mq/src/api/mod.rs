@@ -22,6 +22,7 @@ mod logs;
 mod message;
 mod offsets;
 mod peers;
+mod popped;
 mod produce;
 mod read_ahead;
 mod readers;
@@ -34,6 +35,7 @@ mod statistics;
 mod storage;
 mod system_topics;
 mod take;
+mod transactions;
 mod waiters;
 
 use std::io;

@@ -37,17 +37,26 @@ impl Messages {
         })
     }
 
-    /// Loads the sealed records that `pop` needs. Returns whether there were any.
-    ///
-    /// It also reads the next sealed messages. If a segment is unreadable, the pop must fail before
-    /// it counts an attempt, or the messages would become dead letters without any delivery.
-    pub(super) async fn read_ahead(&self, pop: &Pop) -> Result<bool, ChangeError> {
+    /// Loads the sealed records that `pop` needs. Returns whether there were any. A queue whose
+    /// records are unreadable is left out, and `index_error` receives the reason.
+    pub(super) async fn read_ahead(
+        &self,
+        pop: &Pop,
+        index_error: &mut Option<ChangeError>,
+    ) -> Result<bool, ChangeError> {
         if self.state().lock().sealed() == 0 {
             return Ok(false);
         }
+
         let mut loads = Vec::new();
         for (queue, segment, from) in self.to_load(pop) {
-            let records = self.records(&pop.topic, queue, from, LOAD_RECORDS).await?;
+            let records = match self.records(&pop.topic, queue, from, LOAD_RECORDS).await {
+                Ok(records) => records,
+                Err(error) => {
+                    index_error.get_or_insert_with(|| error.into());
+                    continue;
+                }
+            };
             if records.first().is_some_and(|(offset, _)| *offset == from) {
                 loads.push(Command::Load(Load {
                     group: pop.group.clone(),
@@ -59,13 +68,18 @@ impl Messages {
                 }));
             }
         }
+
         let has_loads = !loads.is_empty();
         if has_loads {
             self.change_all(loads).await?;
             self.read().await;
         }
-        for place in self.upcoming(pop) {
-            self.stored(place).await?;
+
+        // Older log versions cannot undo an attempt, so the pop must fail before it counts one.
+        if !self.state().lock().has_version_5() {
+            for place in self.upcoming(pop) {
+                self.stored(place).await?;
+            }
         }
         Ok(has_loads)
     }

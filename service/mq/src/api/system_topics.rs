@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::Messages;
-use crate::state::{Command, READABLE, Topic, TopicConfig, WRITABLE};
+use crate::state::{Command, READABLE, Topic, TopicConfig, UNDECIDED_TOPIC, WRITABLE};
 
 /// Topic to which clients send their message traces.
 pub(super) const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
@@ -32,7 +32,7 @@ const FIXED: [(&str, u32, u32); 7] = [
     ("RMQ_SYS_TRANS_OP_HALF_TOPIC", 1, READABLE),
 ];
 /// System topics that exist only under some conditions.
-const ON_DEMAND: [&str; 2] = ["TBW102", "TRANS_CHECK_MAX_TIME_TOPIC"];
+const ON_DEMAND: [&str; 2] = ["TBW102", UNDECIDED_TOPIC];
 
 /// Interval between checks that the system topics exist.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);

@@ -4,14 +4,13 @@ use std::mem;
 use std::time::Duration;
 
 use diwan_service_host::SubmitError;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::deliver::Delivered;
 use super::filter::Filter;
+use super::popped::Popped;
 use super::{ChangeError, Messages, PAUSE};
-use crate::state::{
-    Command, CommandResult, Delivery, Name, Pop, READABLE, Receipt, Rejection, retry_topic,
-};
+use crate::state::{Command, Delivery, Name, Pop, READABLE, Receipt, Rejection, retry_topic};
 
 /// Maximum long-polling time of a pop, in milliseconds.
 pub(super) const WAIT_MS_MAX: u64 = 60_000;
@@ -38,16 +37,14 @@ pub(super) fn receipt(pop: &Pop, delivery: &Delivery) -> Receipt {
     }
 }
 
-/// Drop guard that invokes a callback if a pop fails or is cancelled after the log may have
-/// assigned messages to the consumer.
-struct Undelivered<'a, F: Fn()>(Option<&'a F>);
-
-impl<F: Fn()> Drop for Undelivered<'_, F> {
-    fn drop(&mut self) {
-        if let Some(tell) = self.0 {
-            tell();
-        }
-    }
+/// The outcome of one pop command and its preparation.
+struct Round {
+    popped: Popped,
+    /// Whether records were loaded or a filter was evaluated, so that the next pop gets further.
+    has_advanced: bool,
+    needs_start_offsets: bool,
+    /// The reason why one of the queues could not take part.
+    index_error: Option<ChangeError>,
 }
 
 impl Messages {
@@ -58,7 +55,8 @@ impl Messages {
     ///
     /// # Errors
     ///
-    /// The topic does not exist or may not be consumed, or the log is unavailable.
+    /// The topic does not exist or may not be consumed, the log is unavailable, or the only
+    /// available messages are unreadable.
     pub(super) async fn take(
         &self,
         pop: &Pop,
@@ -68,76 +66,115 @@ impl Messages {
     ) -> Result<Vec<(Delivery, Delivered)>, ChangeError> {
         let retries = retry_topic(&pop.group);
         let mut is_first = true;
+        let mut read_error = None;
+
         loop {
             let arrivals = self.waiters().of(&pop.topic, pop.queue);
             let arrived = arrivals.notified();
-            let again = self.waiters().of(&retries, Some(0));
-            let wanted_again = again.notified();
-            let wait_ms = match self.is_ready(pop, &retries)? {
-                Ok(()) => {
-                    let has_backlog = self.has_sealed_backlog(pop);
-                    let has_loaded = self.read_ahead(pop).await?;
-                    let command = self.pop_command(pop, filter).await?;
-                    let has_selections =
-                        matches!(&command, Command::PopSelected(_, all) if !all.is_empty());
-                    let mut undelivered = Undelivered(Some(&on_lost));
-                    let answer = self.change(command).await;
-                    if let Err(
-                        ChangeError::Refused(_) | ChangeError::Log(SubmitError::NotDone(_)),
-                    ) = answer
-                    {
-                        undelivered.0.take();
-                    }
-                    let CommandResult::Popped(found) = answer? else {
-                        return Err(ChangeError::Read(
-                            "unexpected result from a pop command".to_owned(),
-                        ));
-                    };
-                    let found = self.read_taken(pop, filter, found).await?;
-                    undelivered.0.take();
-                    // A group's first pop records its start offsets. A filter can be evaluated, and
-                    // sealed records can be loaded, only after that.
-                    let is_starting = mem::take(&mut is_first)
-                        && (filter.is_sql() && !has_selections || has_backlog);
-                    if !found.is_empty() || !is_starting && Instant::now() >= until {
-                        return Ok(found);
-                    }
-                    if filter.is_sql() || has_backlog {
-                        // The next selection or load must start from the offsets that this pop has left.
-                        self.read().await;
-                    }
-                    if !has_selections && !has_loaded && !is_starting {
-                        // The state machine's clock may lag slightly behind this node's, so pause
-                        // before retrying.
-                        sleep(PAUSE).await;
-                    }
-                    continue;
+            let retry_arrivals = self.waiters().of(&retries, Some(0));
+            let retry_arrived = retry_arrivals.notified();
+
+            if let Err(wait_ms) = self.is_ready(pop, &retries)? {
+                let due = Instant::now() + Duration::from_millis(wait_ms.min(WAIT_MS_MAX));
+                tokio::select! {
+                    () = arrived => {}
+                    () = retry_arrived => {}
+                    () = sleep_until(due.min(until)) => {}
                 }
-                Err(wait_ms) => wait_ms.min(WAIT_MS_MAX),
-            };
-            let due = Instant::now() + Duration::from_millis(wait_ms);
-            tokio::select! {
-                () = arrived => {}
-                () = wanted_again => {}
-                () = sleep_until(due.min(until)) => {}
+            } else {
+                let round = self.pop_round(pop, filter, &on_lost).await?;
+                if !round.popped.messages.is_empty() {
+                    return Ok(round.popped.messages);
+                }
+
+                // A group's first pop records its start offsets. A filter can be evaluated, and
+                // sealed records can be loaded, only after that.
+                let is_starting = mem::take(&mut is_first) && round.needs_start_offsets;
+                let has_released = round.popped.read_error.is_some();
+                read_error = round.popped.read_error.or(read_error);
+                if is_starting {
+                    continue;
+                } else if !round.has_advanced && !has_released {
+                    if let Some(error) = round.index_error {
+                        return Err(error);
+                    }
+                    // The state machine's clock may lag slightly behind this node's.
+                    sleep_until(until.min(Instant::now() + PAUSE)).await;
+                }
             }
+
             if Instant::now() >= until {
                 self.count_empty_read();
-                return Ok(Vec::new());
+                return read_error.map_or(Ok(Vec::new()), Err);
             }
         }
     }
 
-    async fn pop_command(&self, pop: &Pop, filter: &Filter) -> Result<Command, ChangeError> {
-        if !filter.is_sql() {
-            return Ok(Command::Pop(pop.clone()));
+    /// Prepares and submits one pop command.
+    async fn pop_round(
+        &self,
+        pop: &Pop,
+        filter: &Filter,
+        on_lost: &dyn Fn(),
+    ) -> Result<Round, ChangeError> {
+        let pop = Pop {
+            id: diwan_random::random().max(1),
+            ..pop.clone()
+        };
+        let has_backlog = self.has_sealed_backlog(&pop);
+        let mut index_error = None;
+        let has_loaded = self.read_ahead(&pop, &mut index_error).await?;
+
+        let mut has_selections = false;
+        let command = if filter.is_sql() {
+            if !self.state().lock().has_version_4() {
+                let why =
+                    "popping with an SQL92 filter is available after all members are upgraded";
+                return Err(SubmitError::NotDone(why.into()).into());
+            }
+            let selections = self.select(&pop, filter, &mut index_error).await;
+            has_selections = !selections.is_empty();
+            Command::PopSelected(pop.clone(), selections)
+        } else {
+            Command::Pop(pop.clone())
+        };
+
+        let popped = self.pop_and_read(command, &pop, filter, on_lost).await?;
+        if popped.messages.is_empty() && (filter.is_sql() || has_backlog) {
+            // The next selection or load must start from the offsets that this pop has left.
+            self.read().await;
         }
-        if !self.state().lock().has_version_4() {
-            let why = "popping with an SQL92 filter is available after all members are upgraded";
-            return Err(SubmitError::NotDone(why.into()).into());
-        }
-        let selections = self.select(pop, filter).await?;
-        Ok(Command::PopSelected(pop.clone(), selections))
+        Ok(Round {
+            popped,
+            has_advanced: has_selections || has_loaded,
+            needs_start_offsets: has_backlog || filter.is_sql() && !has_selections,
+            index_error,
+        })
+    }
+
+    /// Returns the number of messages that `pop` has left for later ones. This node may not have
+    /// applied the pop yet, so its `deliveries` are also taken into account.
+    pub(super) fn undelivered_count(&self, pop: &Pop, deliveries: &[&Delivery]) -> u64 {
+        let state = self.state().lock();
+        let Some(topic) = state.topic(&pop.topic) else {
+            return 0;
+        };
+        let group = state.group(&pop.group);
+
+        let queues = topic.queues();
+        let queues = queues.filter(|(number, _)| pop.queue.is_none_or(|only| only == *number));
+        let counts = queues.map(|(number, queue)| {
+            let progress = group.and_then(|group| group.progress(&pop.topic, number));
+            let applied = progress.and_then(|progress| progress.untouched().or(progress.offset));
+            let delivered = deliveries
+                .iter()
+                .filter(|it| it.queue == number && !it.is_retry);
+            let next = delivered.map(|it| it.offset + 1).chain(applied).max();
+            next.map_or(0, |next| {
+                queue.next().saturating_sub(next.max(queue.first()))
+            })
+        });
+        counts.sum()
     }
 
     /// Checks whether a message is deliverable now. The inner error is the time in milliseconds
@@ -171,41 +208,14 @@ impl Messages {
             .map(|(number, queue)| (&pop.topic, number, queue));
         let mut next_ms = u64::MAX;
         for (topic, number, queue) in again.into_iter().chain(queues) {
+            if group.is_repeated_by(pop, topic, number) {
+                return Ok(Ok(()));
+            }
             match group.is_ready(topic, number, queue, now_ms) {
                 Ok(()) => return Ok(Ok(())),
                 Err(due_ms) => next_ms = next_ms.min(due_ms),
             }
         }
         Ok(Err(next_ms.saturating_sub(now_ms)))
-    }
-
-    async fn read_taken(
-        &self,
-        pop: &Pop,
-        filter: &Filter,
-        found: Vec<Delivery>,
-    ) -> Result<Vec<(Delivery, Delivered)>, ChangeError> {
-        let started = Instant::now();
-        let (mut read, mut unwanted) = (Vec::new(), Vec::new());
-        for one in found {
-            let topic = topic_of(pop, &one);
-            let message = self.message(&topic, one.queue, one.offset, one.place);
-            let Some(message) = message.await? else {
-                continue;
-            };
-            // The state machine matched only the tag's checksum, which can collide. Compare the tag
-            // itself.
-            if one.is_retry || filter.matches_tag(message.tag()) {
-                read.push((one, message));
-            } else {
-                unwanted.push(receipt(pop, &one))
-            }
-        }
-        let bytes = read.iter().map(|(_, it)| it.message.body.len()).sum();
-        self.count_out(&pop.group, &pop.topic, read.len(), bytes, started);
-        if !unwanted.is_empty() {
-            self.change(Command::Ack(unwanted)).await?;
-        }
-        Ok(read)
     }
 }

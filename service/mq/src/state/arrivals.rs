@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::group::entries;
 use super::position::Name;
+use super::thinning::thin;
 
 /// Granularity of arrival marks, in milliseconds. Arrivals in the same interval share a mark, which
 /// has the time of the last one.
@@ -20,11 +21,23 @@ pub(super) struct LateArrivals(
 );
 
 impl LateArrivals {
-    pub(super) fn add(&mut self, topic: &Name, queue: u32, offset: u64, now_ms: u64) {
+    pub(super) fn add(
+        &mut self,
+        topic: &Name,
+        queue: u32,
+        offset: u64,
+        now_ms: u64,
+        may_thin: bool,
+    ) {
         let marks = self.0.entry((topic.clone(), queue)).or_default();
         match marks.back_mut() {
             Some((_, ms)) if *ms / STEP_MS >= now_ms / STEP_MS => *ms = now_ms.max(*ms),
-            _ => marks.push_back((offset, now_ms)),
+            _ => {
+                marks.push_back((offset, now_ms));
+                if may_thin {
+                    thin(marks, now_ms, |(_, time_ms)| time_ms);
+                }
+            }
         }
     }
 

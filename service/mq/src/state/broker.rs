@@ -25,6 +25,7 @@ use super::sealing::{Segment, Unwritten};
 use super::shared_map::{self, SharedMap};
 use super::store_times::StoreTimes;
 use super::topic::Topic;
+use super::transactions::{Checks, Half};
 use super::{entry, result, snapshot};
 
 /// The newest log version that this release supports.
@@ -47,32 +48,19 @@ use super::{entry, result, snapshot};
 /// - a message for a queue beyond the topic's write queues is stored instead of being rejected;
 /// - an ordered group that receives a message again also receives the later ones again;
 /// - a restore is marked in the log, and a commit beyond the end of a queue is not accepted.
-pub const VERSION: u32 = 4;
+///
+/// From version 5 on:
+/// - a delivery attempt or a transaction check counts only if it was sent;
+/// - a half message records its producer group, and a pop can request ordered delivery;
+/// - a topic can have its own retention time, which always starts when a message enters its queue;
+/// - the ages of old messages are kept with less precision;
+/// - a delayed or half message does not recreate its deleted topic;
+/// - a deleted group can leave its offsets behind.
+pub const VERSION: u32 = 5;
 /// Maximum number of delayed and half messages together. Further ones are rejected.
 pub(super) const WAITING_MAX: usize = 10_000_000;
 /// Tolerance around the delivery time within which a recalled message is searched, in milliseconds.
 const RECALL_MS: u64 = 60_000;
-
-/// Schedule on which producers are asked for the outcome of undecided transactions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Checks {
-    /// Delay between storing a half message and its first check, in milliseconds.
-    pub first_ms: u64,
-    /// Interval between checks, in milliseconds.
-    pub every_ms: u64,
-    /// Maximum number of checks per half message.
-    pub count_max: u32,
-}
-
-impl Default for Checks {
-    fn default() -> Self {
-        Self {
-            first_ms: 6_000,
-            every_ms: 30_000,
-            count_max: 15,
-        }
-    }
-}
 
 /// The replicated state of one message log: its topics, consumer groups and pending messages.
 #[derive(Clone, Debug, Default)]
@@ -123,6 +111,9 @@ pub(super) struct Head {
     /// The end of each non-empty queue at the last restore, or `None` if there was no restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) restored_ends: Option<SharedMap<(Name, u32), u64>>,
+    /// The topic, queue and offset that each deleted group has left behind.
+    #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
+    pub(super) deleted_groups: SharedMap<Name, Vec<(Name, u32, u64)>>,
 }
 
 /// Counters since the creation of the log.
@@ -177,20 +168,6 @@ pub struct Waiter {
     pub(super) has_fixed_time: bool,
 }
 
-/// A half message: a transactional message that is neither committed nor rolled back.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Half {
-    /// The message to deliver if the transaction commits.
-    pub waiter: Waiter,
-    /// Time at which the message was stored, in milliseconds since the Unix epoch.
-    pub since_ms: u64,
-    /// Number of transaction checks so far.
-    pub checks: u32,
-    /// The time of the next check, on the timeout clock.
-    pub(super) check_ms: u64,
-    pub(super) due_ms: u64,
-}
-
 /// A retry or dead letter. It refers to the stored bytes of the source message, under another
 /// topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -214,6 +191,11 @@ impl Broker {
     /// Returns true once the log has reached version 4. See [`VERSION`].
     pub fn has_version_4(&self) -> bool {
         self.head.clock.version >= 4
+    }
+
+    /// Returns true once the log has reached version 5. See [`VERSION`].
+    pub fn has_version_5(&self) -> bool {
+        self.head.clock.version >= 5
     }
 
     /// Returns a read-only view that can be scanned without the state lock. The cost does not
@@ -425,13 +407,8 @@ impl Service for Broker {
         let now = self.moment(now_ms);
         self.mark(context.index, now_ms);
         self.head.index = context.index;
-        // Older releases apply a command that they cannot decode as a tick.
-        let command = if command.needs_version_4() && !self.has_version_4() {
-            Command::Tick
-        } else {
-            command
-        };
-        match command {
+
+        match command.limited_to(context.version) {
             Command::Put(put) => {
                 let put = Arc::unwrap_or_clone(put);
                 match self.put(context.index, now_ms, put, output) {
@@ -444,10 +421,8 @@ impl Service for Broker {
             Command::DeleteTopic(name) => self.drop_topic(&name),
             Command::Group(config) => self.set_group(config, true),
             Command::NewGroup(name) => self.set_group(GroupConfig::new(&name), false),
-            Command::DeleteGroup(name) => match self.groups.remove(&name) {
-                Some(_) => CommandResult::Done,
-                None => CommandResult::Refused(Rejection::NoGroup(name)),
-            },
+            Command::DeleteGroup(name) => self.delete_group(name),
+            Command::DeleteGroupKeepingOffsets(name) => self.delete_group_keeping_offsets(name),
             Command::Consumed { group, offsets } => self.consumed(&group, offsets),
             Command::Reset { group, offsets } => {
                 let offsets = self.known(offsets);
@@ -489,10 +464,12 @@ impl Service for Broker {
             }
             Command::Back(back) => self.back(back, now_ms, output),
             Command::End { place, commit } => self.end(place, commit, now_ms, output),
+            Command::Checked(place) => self.count_check(place),
             Command::Pop(pop) => self.pop(&pop, None, now_ms, output),
             Command::PopSelected(pop, selections) => {
                 self.pop(&pop, Some(&selections), now_ms, output)
             }
+            Command::Release(release) => self.release(&release, now, output),
             Command::Ack(receipts) => self.ack(&receipts, output),
             Command::Claim {
                 group,
@@ -588,8 +565,16 @@ impl Service for Broker {
             Command::ExpireBatch {
                 rule,
                 horizon_ms,
+                keep_ms_max,
                 from,
-            } => self.expire(now_ms, rule, Some(Batch { horizon_ms, from })),
+            } => {
+                let batch = Batch {
+                    horizon_ms,
+                    keep_ms_max,
+                    from,
+                };
+                self.expire(now_ms, rule, Some(batch))
+            }
             Command::Seal { through } => self.seal(through, now_ms),
             Command::Tiered { segment, object } => self.tiered(segment, object),
             Command::Forget(segments) => self.forget(&segments),

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::broker::Checks;
 use super::group::GroupConfig;
 use super::position::{Name, Position};
 use super::queue::Record;
 use super::retention::Retention;
 use super::sealing::Object;
 use super::topic::TopicConfig;
+use super::transactions::Checks;
 
 /// Approximate size of an index record in a command, in bytes.
 const RECORD_JSON_BYTES: usize = 72;
@@ -37,6 +37,9 @@ pub enum Command {
     NewGroup(Name),
     /// Deletes a consumer group and its offsets.
     DeleteGroup(Name),
+    /// Deletes a consumer group, but keeps its offsets for a later group of the same name. They do
+    /// not delay retention. Added in log version 5.
+    DeleteGroupKeepingOffsets(Name),
     /// Commits a consumer group's offsets.
     Consumed {
         group: Name,
@@ -75,11 +78,15 @@ pub enum Command {
         /// True to commit, false to roll back.
         commit: bool,
     },
+    /// Records that a producer was sent the due check of this half message. Added in log version 5.
+    Checked(Position),
     /// Assigns messages to a consumer and makes them invisible to the rest of its group.
     Pop(Pop),
     /// Pops with a filter that the node has already evaluated. New messages are delivered only from
     /// the selections. Added in log version 4.
     PopSelected(Pop, Vec<Selection>),
+    /// Returns popped messages that were not sent to their consumer. Added in log version 5.
+    Release(Release),
     /// Acknowledges popped messages.
     Ack(Vec<Receipt>),
     /// Changes the invisible time of a popped message.
@@ -154,8 +161,13 @@ pub enum Command {
     /// version 4 on. The response is [`CommandResult::Resume`] until all queues have been visited.
     ExpireBatch {
         rule: Retention,
-        /// The longest retention time in use. The ages of older messages are no longer tracked.
+        /// The configured retention time. Before log version 5, the ages of older messages are no
+        /// longer tracked.
         horizon_ms: u64,
+        /// An upper limit for the retention time of every topic, which frees disk space. Added in
+        /// log version 5.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        keep_ms_max: Option<u64>,
         /// The topic and queue at which to resume, or `None` to start with the first queue.
         from: Option<(Name, u32)>,
     },
@@ -236,6 +248,8 @@ pub enum Content {
         at: usize,
         /// Size of the message in the log, in bytes.
         bytes: u32,
+        /// Checksum of a half message's producer group, or 0 if it has none.
+        producer_group: u32,
     },
 }
 
@@ -316,6 +330,25 @@ pub struct Pop {
     /// Whether a group without an offset starts at the queue's first message, however old it is.
     #[serde(default)]
     pub from_first: bool,
+    /// Whether the consumer requests ordered delivery, even if its group is not ordered. Added in
+    /// log version 5.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_ordered: bool,
+    /// Random number by which a [`Release`] refers to this pop, or 0. Added in log version 5.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub id: u64,
+}
+
+/// The messages of one pop that a node could not read or send. Their delivery attempt does not
+/// count, and they become visible again after a backoff.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Release {
+    pub group: Name,
+    pub topic: Name,
+    /// The [`Pop::id`] of the pop. A node can release its messages even if the result was lost.
+    pub pop: u64,
+    /// Receipt numbers of the pop's messages that were sent, and therefore stay in flight.
+    pub sent: Vec<u64>,
 }
 
 /// The result of evaluating a consumer's filter for consecutive messages of a queue.
@@ -481,19 +514,37 @@ impl Command {
         }
     }
 
-    /// Returns true for the commands that were added in log version 4.
-    pub(super) fn needs_version_4(&self) -> bool {
-        matches!(
-            self,
+    /// Returns the command as a release that supports only `version` decodes it. Such a release
+    /// ignores unknown fields, and treats an unknown command as a tick.
+    pub(super) fn limited_to(mut self, version: u32) -> Self {
+        if version < self.first_version() {
+            return Self::Tick;
+        }
+
+        match &mut self {
+            Self::Pop(pop) | Self::PopSelected(pop, _) if version < 5 => {
+                pop.is_ordered = false;
+                pop.id = 0;
+            }
+            Self::ExpireBatch { keep_ms_max, .. } if version < 5 => *keep_ms_max = None,
+            _ => {}
+        }
+        self
+    }
+
+    fn first_version(&self) -> u32 {
+        match self {
+            Self::DeleteGroupKeepingOffsets(_) | Self::Checked(_) | Self::Release(_) => 5,
             Self::ExpireBatch { .. }
-                | Self::Seal { .. }
-                | Self::Tiered { .. }
-                | Self::Forget(_)
-                | Self::Load(_)
-                | Self::Restored
-                | Self::RemoveDead { .. }
-                | Self::PopSelected(..)
-        )
+            | Self::Seal { .. }
+            | Self::Tiered { .. }
+            | Self::Forget(_)
+            | Self::Load(_)
+            | Self::Restored
+            | Self::RemoveDead { .. }
+            | Self::PopSelected(..) => 4,
+            _ => 0,
+        }
     }
 }
 

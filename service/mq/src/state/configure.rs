@@ -85,10 +85,55 @@ impl Broker {
             }
             None => {
                 let name = config.name.clone();
-                self.groups.insert(name, Arc::new(Group::new(config)));
+                let mut group = Group::new(config);
+                let offsets = self.head.deleted_groups.remove(&name);
+                for (topic, queue, offset) in offsets.unwrap_or_default() {
+                    group.of(&topic, queue).offset = Some(offset);
+                }
+                self.groups.insert(name, Arc::new(group));
             }
         }
         CommandResult::Done
+    }
+
+    pub(super) fn delete_group(&mut self, name: Name) -> CommandResult {
+        let had_offsets = self.head.deleted_groups.remove(&name).is_some();
+        if self.groups.remove(&name).is_some() || had_offsets {
+            CommandResult::Done
+        } else {
+            CommandResult::Refused(Rejection::NoGroup(name))
+        }
+    }
+
+    pub(super) fn delete_group_keeping_offsets(&mut self, name: Name) -> CommandResult {
+        if self.head.deleted_groups.len() >= NAMES_MAX {
+            let limit = "deleted groups with offsets".into();
+            return CommandResult::Refused(Rejection::TooMany(limit));
+        }
+        let Some(group) = self.groups.remove(&name) else {
+            return CommandResult::Refused(Rejection::NoGroup(name));
+        };
+
+        let offsets: Vec<_> = group
+            .all()
+            .filter_map(|(topic, queue, progress)| Some((topic.clone(), queue, progress.offset?)))
+            .collect();
+        if !offsets.is_empty() {
+            self.head.deleted_groups.insert(name, offsets);
+        }
+        CommandResult::Done
+    }
+
+    /// Drops the offsets that deleted groups have in a topic. They would make a consumer skip the
+    /// messages of a new topic with that name.
+    fn drop_offsets_of_deleted_groups(&mut self, topic: &Name) {
+        let deleted_groups = self.head.deleted_groups.iter();
+        let remaining = deleted_groups.filter_map(|(group, offsets)| {
+            let others = offsets.iter().filter(|(other, ..)| other != topic);
+            let others: Vec<_> = others.cloned().collect();
+            (!others.is_empty()).then(|| (group.clone(), others))
+        });
+        self.head.deleted_groups = remaining.collect();
     }
 
     /// Returns a consumer group, creating it if necessary, because consumers may connect before
@@ -105,6 +150,7 @@ impl Broker {
             return CommandResult::Refused(Rejection::NoTopic(name.clone()));
         };
         self.head.late.drop_topic(name);
+        self.drop_offsets_of_deleted_groups(name);
         let copies = &mut self.copies;
         for (_, queue) in topic.queues() {
             let mut queue = queue.clone();

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use diwan_service_host::Output;
 
 use super::broker::Broker;
-use super::command::{Back, CommandResult, Event, Pop, Receipt, Rejection, Selection};
+use super::clock::Moment;
+use super::command::{Back, CommandResult, Event, Pop, Receipt, Rejection, Release, Selection};
 use super::configure::too_many_groups;
 use super::pop::{Popped, Source};
 use super::position::{Name, Position, Target, retry_topic};
@@ -142,6 +143,25 @@ impl Broker {
         CommandResult::Popped(popped.deliveries)
     }
 
+    pub(super) fn release(
+        &mut self,
+        release: &Release,
+        now: Moment,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        let Some(group) = self.groups.get_mut(&release.group) else {
+            return CommandResult::Done;
+        };
+
+        for topic in [release.topic.clone(), retry_topic(&release.group)] {
+            for queue in Arc::make_mut(group).release(release, &topic, now) {
+                // Waiting consumers must learn of the new deadline.
+                output.event(Event::Arrived(topic.clone(), queue));
+            }
+        }
+        CommandResult::Done
+    }
+
     /// Deletes the retries that a group has consumed. No other group reads them.
     fn trim_retries(&mut self, group: &Name) {
         let retries = retry_topic(group);
@@ -182,7 +202,7 @@ impl Broker {
             if self
                 .groups
                 .get(&receipt.group)
-                .is_some_and(|group| group.config.is_ordered)
+                .is_some_and(|group| group.is_ordered_in(&receipt.topic, receipt.queue))
             {
                 // In an ordered group, the acknowledgement unblocks the next message.
                 output.event(Event::Arrived(receipt.topic.clone(), receipt.queue));

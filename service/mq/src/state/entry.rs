@@ -13,9 +13,10 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use diwan_rocketmq::{Properties, key};
 
 use super::command::{Command, Content, DeliveryTime, NewMessage, Put, Unique};
-use super::position::{ALIGNMENT, Name};
+use super::position::{ALIGNMENT, Name, checksum};
 
 const JSON: u8 = 0;
 const MESSAGE: u8 = 1;
@@ -224,8 +225,19 @@ fn read_put(part: &[u8], at: usize) -> Option<Command> {
         content: Content::Stored {
             at,
             bytes: size_in_log(part),
+            producer_group: producer_group(part, &layout).map_or(0, checksum),
         },
     })))
+}
+
+/// Returns the producer group of a half message. Other messages are not parsed.
+fn producer_group<'a>(part: &'a [u8], layout: &Layout) -> Option<&'a str> {
+    if part[1] & HALF == 0 {
+        return None;
+    }
+
+    let properties = std::str::from_utf8(&part[layout.properties..layout.body]).ok()?;
+    Properties::find(properties, key::PRODUCER_GROUP)
 }
 
 impl StoredMessage {

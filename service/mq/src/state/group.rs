@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::command::{Attributes, Rejection};
-use super::pop::PopState;
+use super::in_flight::PopState;
 use super::position::Name;
 use super::queue::Queue;
 

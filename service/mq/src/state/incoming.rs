@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use diwan_service_host::Output;
 
-use super::broker::{Broker, Copied, Half, WAITING_MAX, Waiter};
+use super::broker::{Broker, Copied, WAITING_MAX, Waiter};
 use super::command::{Back, CommandResult, Content, DeliveryTime, Event, Put, Rejection, Stored};
 use super::position::{Position, Target, dead_topic, retry_topic};
 use super::queue::Record;
 use super::topic::WRITABLE;
+use super::transactions::{NewHalf, UNDECIDED_TOPIC};
 
 /// Maximum number of retries and dead letters together. Further send-backs are rejected.
 const COPIES_MAX: usize = 10_000_000;
@@ -32,6 +33,16 @@ impl Broker {
         if self.has_version_4() { bytes } else { 0 }
     }
 
+    /// Returns whether the topic of a delayed or half message was deleted while the message was
+    /// waiting. The message is then deleted too. Before log version 5, it recreates the topic.
+    pub(super) fn has_lost_its_topic(&self, waiter: &Waiter) -> bool {
+        let topic = &*waiter.topic;
+        let is_created_on_demand =
+            topic.starts_with("%RETRY%") || topic.starts_with("%DLQ%") || topic == UNDECIDED_TOPIC;
+
+        self.has_version_5() && !is_created_on_demand && self.topic(topic).is_none()
+    }
+
     pub(super) fn deliver(
         &mut self,
         waiter: &Waiter,
@@ -40,8 +51,6 @@ impl Broker {
         output: &mut Output<Self>,
     ) -> Stored {
         let Some(topic) = self.topics.get_mut(&waiter.topic) else {
-            // The topic was deleted while the message was waiting, or it is a group's topic that
-            // does not exist yet.
             self.make_group_topic(&waiter.topic, false);
             return self.deliver(waiter, place, now_ms, output);
         };
@@ -63,7 +72,10 @@ impl Broker {
         }
         let offset = index.push(record, waiter.oldest);
         if waiter.oldest < self.head.index && self.has_version_3() {
-            self.head.late.add(&waiter.topic, queue, offset, now_ms);
+            let may_thin = self.has_version_5();
+            self.head
+                .late
+                .add(&waiter.topic, queue, offset, now_ms, may_thin);
         }
         output.event_once(Event::Arrived(waiter.topic.clone(), queue));
         Stored {
@@ -81,7 +93,12 @@ impl Broker {
         mut put: Put,
         output: &mut Output<Self>,
     ) -> Result<Stored, Rejection> {
-        let Content::Stored { at, bytes } = put.content else {
+        let Content::Stored {
+            at,
+            bytes,
+            producer_group,
+        } = put.content
+        else {
             return Err(Rejection::NoTopic(put.topic));
         };
         let Some(topic) = self.topics.get(&put.topic) else {
@@ -149,7 +166,13 @@ impl Broker {
         let stored = if put.is_half {
             self.head.halves += 1;
             let offset = self.head.halves - 1;
-            self.add_half(place, waiter, now_ms, due_ms, put.check_after_s);
+            let half = NewHalf {
+                waiter,
+                producer_group,
+                due_ms,
+                check_after_s: put.check_after_s,
+            };
+            self.add_half(place, half, now_ms);
             waits(offset)
         } else if due_ms > now_ms {
             let waiting = &mut self.waiting;
@@ -171,58 +194,6 @@ impl Broker {
         if self.has_version_3() {
             let since_ms = self.deduplication_ms(now_ms);
             self.head.withdrawn.add(place, since_ms);
-        }
-    }
-
-    fn add_half(
-        &mut self,
-        place: Position,
-        waiter: Waiter,
-        now_ms: u64,
-        due_ms: u64,
-        check_after_s: u32,
-    ) {
-        let delay_ms = if check_after_s > 0 && self.has_version_3() {
-            u64::from(check_after_s) * 1_000
-        } else {
-            self.head.checks.first_ms
-        };
-        let check_ms = self.timeout_ms(now_ms) + delay_ms;
-        let half = Half {
-            waiter,
-            since_ms: now_ms,
-            checks: 0,
-            check_ms,
-            due_ms,
-        };
-        let waiting = &mut self.waiting;
-        waiting.halves.insert(place, half);
-        waiting.checks.insert((check_ms, place), ());
-    }
-
-    pub(super) fn end(
-        &mut self,
-        place: Position,
-        commit: bool,
-        now_ms: u64,
-        output: &mut Output<Self>,
-    ) -> CommandResult {
-        let waiting = &mut self.waiting;
-        let Some(half) = waiting.halves.remove(&place) else {
-            return CommandResult::Refused(Rejection::NoHalf);
-        };
-        waiting.checks.remove(&(half.check_ms, place));
-        if commit {
-            self.head.totals.committed += 1;
-            if half.due_ms > now_ms {
-                waiting.timed.insert((half.due_ms, place), half.waiter);
-                return CommandResult::Done;
-            }
-            CommandResult::Stored(self.deliver(&half.waiter, place, now_ms, output))
-        } else {
-            self.head.totals.rolled_back += 1;
-            self.withdraw(place, now_ms);
-            CommandResult::Done
         }
     }
 

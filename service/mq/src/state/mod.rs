@@ -10,6 +10,7 @@ mod consume;
 mod dead_letters;
 mod entry;
 mod group;
+mod in_flight;
 mod incoming;
 mod pop;
 mod position;
@@ -25,14 +26,16 @@ mod sealing;
 mod shared_map;
 mod snapshot;
 mod store_times;
+mod thinning;
 mod time;
 mod topic;
+mod transactions;
 
 pub use backlog::Backlog;
-pub use broker::{Broker, Checks, Copied, Half, Totals, VERSION, Waiter};
+pub use broker::{Broker, Copied, Totals, VERSION, Waiter};
 pub use command::{
     Addresses, Attributes, Back, Command, CommandResult, Content, Delivery, DeliveryTime, Event,
-    Load, NewMessage, Pop, Put, Receipt, Rejection, Selection, Stored, Unique,
+    Load, NewMessage, Pop, Put, Receipt, Rejection, Release, Selection, Stored, Unique,
 };
 pub use entry::StoredMessage;
 pub(crate) use entry::{message_parts, part_at, part_checksums};
@@ -44,4 +47,5 @@ pub use retention::Retention;
 pub use run::Run;
 pub use sealing::{Location, Object, Records, RunRecords, Segment, Unwritten};
 pub(crate) use snapshot::{read as read_snapshot, write as write_snapshot};
-pub use topic::{QUEUES_MAX, READABLE, Topic, TopicConfig, WRITABLE};
+pub use topic::{QUEUES_MAX, READABLE, RETENTION_ATTRIBUTE, Topic, TopicConfig, WRITABLE};
+pub use transactions::{Checks, Half, UNDECIDED_TOPIC};

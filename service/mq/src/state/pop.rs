@@ -2,13 +2,10 @@
 //!
 //! All deadlines are on the timeout clock. See [`super::Broker::timeout_ms`].
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use serde::{Deserialize, Serialize};
-
 use super::clock::Moment;
-use super::command::{Delivery, Pop, Receipt, Rejection, Selection};
-use super::group::{Group, Progress, entries, first_offset};
+use super::command::{Delivery, Pop, Receipt, Rejection, Release, Selection};
+use super::group::{Group, Progress, first_offset};
+use super::in_flight::{InFlightMessage, PopState};
 use super::position::{Name, Position};
 use super::queue::{Queue, Record};
 
@@ -17,56 +14,6 @@ const RENEWED_MAX_MS: u64 = 3 * 3_600_000;
 /// Maximum number of unacknowledged messages per group and queue. At this limit, no new messages
 /// are delivered.
 const FLYING_MAX: usize = 20_000;
-
-/// State of pop consumption in one queue.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct PopState {
-    /// Offset of the first message that has never been delivered.
-    pub(super) next: u64,
-    /// Delivered but unacknowledged messages, by offset.
-    #[serde(with = "entries")]
-    pub(super) flying: BTreeMap<u64, InFlightMessage>,
-    /// Redelivery time and offset of each unacknowledged message, in time order.
-    pub(super) due: BTreeSet<(u64, u64)>,
-    /// Attempt ID of the last pop that returned messages.
-    attempt: u64,
-    /// Offsets of the messages that an ordered group has acknowledged while an earlier message is
-    /// still in flight.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(super) acked_early: BTreeSet<u64>,
-    /// The records of the sealed messages that are in flight or will be delivered next.
-    #[serde(default, with = "entries", skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) sealed: BTreeMap<u64, Record>,
-}
-
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct InFlightMessage {
-    attempts: u32,
-    receipt: u64,
-    hidden_until_ms: u64,
-    /// The deadline as a wall time, if that differs. Remoting clients compare it with their
-    /// own clock, and return it as their receipt.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    wall_until_ms: Option<u64>,
-    client: u64,
-    /// Deadline until which heartbeats may extend the invisibility, or 0 if the message is not
-    /// auto-renewed.
-    renewed_until_ms: u64,
-}
-
-impl InFlightMessage {
-    fn first_attempt() -> Self {
-        Self {
-            attempts: 1,
-            ..Self::default()
-        }
-    }
-
-    fn hide(&mut self, until: Moment) {
-        self.hidden_until_ms = until.timeout_ms;
-        self.wall_until_ms = Some(until.wall_ms).filter(|ms| *ms != until.timeout_ms);
-    }
-}
 
 /// A queue from which a pop takes messages.
 pub(super) struct Source<'a> {
@@ -145,7 +92,8 @@ impl Group {
     ) {
         let (number, queue) = (source.number, source.queue);
         let (now_ms, until) = (now.timeout_ms, now.after(pop.hide_ms));
-        let (is_ordered, retries_max) = (self.config.is_ordered, self.config.retries_max);
+        let is_ordered = self.config.is_ordered || pop.is_ordered;
+        let retries_max = self.config.retries_max;
         let progress = self.of(&pop.topic, number);
         if progress.claimed_until_ms > now_ms {
             return;
@@ -164,6 +112,7 @@ impl Group {
             ..PopState::default()
         });
         handed.next = handed.next.clamp(queue.first(), queue.next());
+        handed.is_ordered = pop.is_ordered;
         handed.forget_before(queue.first());
         source.validate(handed);
         // The records are taken out while the messages in flight are modified.
@@ -178,6 +127,8 @@ impl Group {
             flying.receipt = popped.receipts;
             flying.hide(until);
             flying.client = pop.client;
+            flying.pop = pop.id;
+            flying.is_unsent = false;
             flying.renewed_until_ms = if pop.renews {
                 now_ms + RENEWED_MAX_MS
             } else {
@@ -193,8 +144,7 @@ impl Group {
                 is_retry: false,
             });
         };
-        let is_repeated = pop.attempt != 0 && handed.attempt == pop.attempt;
-        if is_ordered && !handed.flying.is_empty() && is_repeated {
+        if is_ordered && handed.is_repeated_by(pop) {
             // The consumer repeats its attempt because the response was lost, so return the same
             // messages.
             for (offset, flying) in &mut handed.flying {
@@ -213,7 +163,7 @@ impl Group {
         if is_ordered && has_version_3 {
             let is_retried = |(offset, first): (&u64, &InFlightMessage)| {
                 let before = record_at(*offset).map_or(0, |record| times(record.place));
-                first.attempts.saturating_add(before) <= retries_max
+                first.sent_attempts().saturating_add(before) <= retries_max
             };
             if handed.flying.first_key_value().is_some_and(is_retried) {
                 due.extend(handed.rewind());
@@ -232,7 +182,7 @@ impl Group {
             let before = record_at(offset).map_or(0, |record| times(record.place));
             // In an ordered group, only the first message was attempted. The others were just
             // waiting for it.
-            let was_tried = nth == 0 || !(is_ordered && has_version_3);
+            let was_tried = !flying.is_unsent && (nth == 0 || !(is_ordered && has_version_3));
             if was_tried
                 && flying.attempts.saturating_add(before) > retries_max
                 && (has_version_3 || !is_ordered)
@@ -290,7 +240,8 @@ impl Group {
         let due = match &progress.handed {
             Some(handed) => {
                 let due = handed.due.first().map(|(ms, _)| *ms);
-                let waits = self.config.is_ordered && !handed.flying.is_empty();
+                let is_ordered = self.config.is_ordered || handed.is_ordered;
+                let waits = is_ordered && !handed.flying.is_empty();
                 let last = handed.due.last().map(|(ms, _)| *ms);
                 if waits {
                     last
@@ -309,6 +260,33 @@ impl Group {
             due if due <= now_ms || progress.reset.is_some() => Ok(()),
             due => Err(due),
         }
+    }
+
+    /// Returns whether `pop` repeats an ordered attempt whose messages are in flight in this queue.
+    pub fn is_repeated_by(&self, pop: &Pop, topic: &str, number: u32) -> bool {
+        let is_ordered = self.config.is_ordered || pop.is_ordered;
+        let progress = self.progress(topic, number).filter(|_| is_ordered);
+        let handed = progress.and_then(|progress| progress.handed.as_ref());
+
+        handed.is_some_and(|handed| handed.is_repeated_by(pop))
+    }
+
+    /// Returns whether a queue's next messages wait until the previous ones are acknowledged.
+    pub(super) fn is_ordered_in(&self, topic: &str, number: u32) -> bool {
+        let handed = || self.progress(topic, number)?.handed.as_ref();
+        self.config.is_ordered || handed().is_some_and(|handed| handed.is_ordered)
+    }
+
+    /// Releases a pop's unsent messages in one topic. Returns the queues that had some.
+    pub(super) fn release(&mut self, release: &Release, topic: &Name, now: Moment) -> Vec<u32> {
+        let queues = (topic.clone(), 0)..=(topic.clone(), u32::MAX);
+        let queues = self.progress.range_mut(queues);
+
+        let released = queues.filter_map(|((_, number), progress)| {
+            let handed = progress.handed.as_mut()?;
+            handed.release(release, now).then_some(*number)
+        });
+        released.collect()
     }
 
     /// Returns the in-flight message for a receipt, or `None` if the receipt is not the message's
@@ -371,7 +349,7 @@ impl Group {
         now_ms: u64,
         ms: u64,
     ) -> Option<QueueClaim> {
-        let is_ordered = self.config.is_ordered;
+        let is_ordered = self.is_ordered_in(topic, number);
         let progress = self.of(topic, number);
         let mut claimed = QueueClaim {
             from: 0,
@@ -392,7 +370,7 @@ impl Group {
                 let given = flying.filter_map(|(offset, one)| {
                     Some((
                         handed.record(queue, *offset)?,
-                        one.attempts,
+                        one.sent_attempts(),
                         one.hidden_until_ms,
                     ))
                 });
@@ -482,7 +460,7 @@ impl Progress {
     /// Returns the number of delivery attempts of a message that is in flight.
     pub fn attempts(&self, offset: u64) -> Option<u32> {
         let flying = self.handed.as_ref()?.flying.get(&offset)?;
-        Some(flying.attempts)
+        Some(flying.sent_attempts())
     }
 
     /// Sets the committed offset to the first message that is not acknowledged.
@@ -499,39 +477,6 @@ impl Progress {
                 handed.sealed.pop_first();
             }
             self.offset = Some(committed);
-        }
-    }
-}
-
-impl PopState {
-    /// Makes the messages that were acknowledged early due again, and returns their offsets. They
-    /// are then processed after the retry of the earlier message, as in RocketMQ.
-    fn rewind(&mut self) -> BTreeSet<u64> {
-        let first = self.flying.keys().next().copied().unwrap_or(self.next);
-        let offsets = std::mem::take(&mut self.acked_early).split_off(&first);
-        for offset in &offsets {
-            self.flying
-                .insert(*offset, InFlightMessage::first_attempt());
-            self.due.insert((0, *offset));
-        }
-        offsets
-    }
-
-    fn sort(&mut self) {
-        let flying = self.flying.iter();
-        let due = flying.map(|(offset, flying)| (flying.hidden_until_ms, *offset));
-        self.due = due.collect();
-    }
-
-    /// Drops the in-flight messages before `first`, which have been deleted from the queue.
-    fn forget_before(&mut self, first: u64) {
-        if self
-            .flying
-            .first_key_value()
-            .is_some_and(|(offset, _)| *offset < first)
-        {
-            self.flying = self.flying.split_off(&first);
-            self.sort();
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use super::command::Load;
 use super::group::{Group, Progress};
-use super::pop::PopState;
+use super::in_flight::PopState;
 use super::position::Position;
 use super::queue::{Queue, Record};
 use super::sealing::RunRecords;

@@ -11,6 +11,8 @@ use super::broker::Broker;
 use super::command::CommandResult;
 use super::position::Name;
 use super::queue::Queue;
+use super::thinning::thin;
+use super::topic::TopicConfig;
 
 /// Minimum interval between two marks, in milliseconds. It determines the precision of message
 /// ages.
@@ -21,7 +23,7 @@ const BATCH_VISITS: u64 = 50_000;
 /// The rule that decides which messages expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
-    /// Minimum age of an expired message, in milliseconds.
+    /// Minimum age of an expired message, in milliseconds, unless its topic has its own.
     pub keep_ms: u64,
     /// Whether messages expire even if a consumer group has not consumed them.
     pub even_unconsumed: bool,
@@ -32,7 +34,17 @@ pub struct Retention {
 /// The parameters of [`Command::ExpireBatch`](super::Command::ExpireBatch).
 pub(super) struct Batch {
     pub(super) horizon_ms: u64,
+    pub(super) keep_ms_max: Option<u64>,
     pub(super) from: Option<(Name, u32)>,
+}
+
+/// The age at which the messages of one topic expire.
+#[derive(Clone, Copy)]
+struct Cutoff {
+    /// Messages that were first stored before this log entry are old.
+    index: u64,
+    /// Messages that entered their queue at or after this time are kept.
+    time_ms: u64,
 }
 
 impl Broker {
@@ -41,6 +53,9 @@ impl Broker {
         let last = self.head.marks.back();
         if last.is_none_or(|(ms, _)| ms + MARK_MS <= now_ms) {
             self.head.marks.push_back((now_ms, index));
+            if self.has_version_5() {
+                thin(&mut self.head.marks, now_ms, |(time_ms, _)| time_ms);
+            }
         }
     }
 
@@ -52,51 +67,47 @@ impl Broker {
         rule: Retention,
         batch: Option<Batch>,
     ) -> CommandResult {
-        let old = self.old_marks(now_ms, rule.keep_ms);
-        let marks = &self.head.marks;
-        // Convert the age limit to a log index: messages first stored before this entry are old.
-        let before = marks.get(old).map_or(self.head.index, |(_, index)| *index);
-        let (mut budget, from) = match batch {
-            Some(batch) => {
-                // Keep the marks for the longest retention time, even if this pass uses a shorter
-                // one. The newest obsolete mark also stays, so that a later pass finds an old mark.
-                let obsolete = self.old_marks(now_ms, batch.horizon_ms.max(rule.keep_ms));
-                self.head.marks.drain(..obsolete.saturating_sub(1));
-                // A segment file has store times, but a slow node may not have written it yet.
-                let oldest = self.segments().next().map(|segment| segment.first);
-                let needed = oldest.unwrap_or(self.head.sealed + 1);
-                self.head.clock.forget_before(needed);
-                (BATCH_VISITS, batch.from)
-            }
-            None if old == 0 => return CommandResult::Done,
-            None => {
-                self.forget_unused_marks(old, before);
-                (u64::MAX, None)
-            }
-        };
-        if old == 0 {
-            return CommandResult::Done;
-        }
+        let default_cutoff = self.cutoff(now_ms, rule.keep_ms);
+        let keep_ms_max = batch.as_ref().and_then(|batch| batch.keep_ms_max);
+        let mut budget = batch.as_ref().map_or(u64::MAX, |_| BATCH_VISITS);
+        self.forget_old_times(now_ms, rule, batch.as_ref());
+        let from = batch.and_then(|batch| batch.from);
         let (first_topic, first_queue) = from.unwrap_or_else(|| ("".into(), 0));
-        // The key index only serves lookups, so it expires by age regardless of consumption.
-        let end = self.keys.first().saturating_add(budget);
-        let keys = self.first_young(&self.keys, before, end);
-        budget -= keys - self.keys.first();
-        self.keys.trim(keys, |_| {});
-        if budget == 0 {
-            return CommandResult::Resume(first_topic, first_queue);
+
+        // From log version 5 on, keys stay until they are sealed, because their topic may have a
+        // longer retention time.
+        if !self.has_version_5() {
+            let Some(cutoff) = default_cutoff else {
+                return CommandResult::Done;
+            };
+            let end = self.keys.first().saturating_add(budget);
+            let first_key = self.first_young(&self.keys, cutoff.index, end);
+            budget -= first_key - self.keys.first();
+            self.keys.trim(first_key, |_| {});
+            if budget == 0 {
+                return CommandResult::Resume(first_topic, first_queue);
+            }
         }
+
         // The budget bounds how long one command blocks the log. The topic map is cloned, which is
         // cheap, because trimming modifies it during the loop.
         for (name, topic) in self.topics.clone().iter_from(first_topic.clone()) {
+            let cutoff = if self.has_version_5() {
+                self.cutoff(now_ms, keep_ms_of(&topic.config, rule, keep_ms_max))
+            } else {
+                default_cutoff
+            };
+
             let skipped = if *name == first_topic { first_queue } else { 0 };
             for (number, queue) in topic.queues().skip(skipped as usize) {
                 // Check the first message before consulting the groups: most queues have no old
                 // message, and there may be many groups.
                 let mut visits = 1;
-                if self.first_young(queue, before, queue.first() + 1) > queue.first() {
+                if let Some(cutoff) = cutoff
+                    && self.first_young(queue, cutoff.index, queue.first() + 1) > queue.first()
+                {
                     let end = queue.first().saturating_add(budget);
-                    let first = self.first_kept((name, number, queue), rule, now_ms, before, end);
+                    let first = self.first_kept((name, number, queue), rule, cutoff, end);
                     self.trim(name, number, first);
                     // The budget ran out inside this queue, so it may have more expired messages.
                     if first == end {
@@ -111,6 +122,39 @@ impl Broker {
             }
         }
         CommandResult::Done
+    }
+
+    /// Converts a retention time to a cutoff. Returns `None` if no entry is that old.
+    fn cutoff(&self, now_ms: u64, keep_ms: u64) -> Option<Cutoff> {
+        let old = self.old_marks(now_ms, keep_ms);
+        let first_young = self.head.marks.get(old);
+
+        (old > 0).then(|| Cutoff {
+            index: first_young.map_or(self.head.index, |(_, index)| *index),
+            time_ms: now_ms - keep_ms,
+        })
+    }
+
+    /// Drops the marks and clock offsets that expiry no longer needs.
+    fn forget_old_times(&mut self, now_ms: u64, rule: Retention, batch: Option<&Batch>) {
+        let Some(batch) = batch else {
+            if let Some(cutoff) = self.cutoff(now_ms, rule.keep_ms) {
+                self.forget_unused_marks(self.old_marks(now_ms, rule.keep_ms), cutoff.index);
+            }
+            return;
+        };
+
+        // From log version 5 on, marks are only thinned, because a topic may have any retention time.
+        if !self.has_version_5() {
+            // The newest obsolete mark stays, so that a later pass finds an old mark.
+            let obsolete = self.old_marks(now_ms, batch.horizon_ms.max(rule.keep_ms));
+            self.head.marks.drain(..obsolete.saturating_sub(1));
+        }
+
+        // A segment file has store times, but a slow node may not have written it yet.
+        let oldest = self.segments().next().map(|segment| segment.first);
+        let needed = oldest.unwrap_or(self.head.sealed + 1);
+        self.head.clock.forget_before(needed);
     }
 
     /// Returns the number of marks whose entries are all older than `keep_ms`.
@@ -141,11 +185,23 @@ impl Broker {
         &mut self,
         (name, number, queue): (&Name, u32, &Queue),
         rule: Retention,
-        now_ms: u64,
-        before: u64,
+        cutoff: Cutoff,
         end: u64,
     ) -> u64 {
+        let before = cutoff.index;
         let has_version_3 = self.has_version_3();
+
+        // A delayed message or a dead letter may have been stored long before it entered this
+        // queue, and its retention time starts when it entered. Before log version 5, that holds
+        // only if no group consumes the queue.
+        let first_late = self.first_late_since(name, number, cutoff.time_ms);
+        let end_before_late = first_late.map_or(end, |offset| offset.min(end));
+        let end = if self.has_version_5() {
+            end_before_late
+        } else {
+            end
+        };
+
         match self.consumed_by_all(name, number) {
             // By default, the slowest group limits what is deleted.
             Some(consumed) if !rule.even_unconsumed => {
@@ -164,14 +220,18 @@ impl Broker {
             None if !has_version_3 => self.first_young(queue, before, end),
             None if rule.keeps_unread => queue.first(),
             None => {
-                // A delayed message or a dead letter may have been stored long before it entered
-                // this queue. Its retention time starts when it entered.
-                let late = self.first_late_since(name, number, now_ms - rule.keep_ms);
-                let first = self.first_young(queue, before, late.map_or(end, |late| late.min(end)));
+                let first = self.first_young(queue, before, end_before_late);
                 self.head.totals.unread += first - queue.first();
                 first
             }
         }
+    }
+
+    /// Returns the longest retention time that a topic has for itself, in milliseconds. This visits
+    /// all topics, so call it on a frozen state.
+    pub fn longest_keep_ms(&self) -> Option<u64> {
+        let configs = self.topics.values().map(|topic| &topic.config);
+        configs.filter_map(TopicConfig::keep_ms).max()
     }
 
     /// Returns the topic with the oldest message. This scans the index, so call it on a frozen
@@ -220,4 +280,9 @@ impl Broker {
             .min()
             .or(owner.filter(|_| self.has_version_3()).map(|_| 0))
     }
+}
+
+fn keep_ms_of(topic: &TopicConfig, rule: Retention, keep_ms_max: Option<u64>) -> u64 {
+    let keep_ms = topic.keep_ms().unwrap_or(rule.keep_ms);
+    keep_ms.min(keep_ms_max.unwrap_or(u64::MAX))
 }

@@ -12,6 +12,10 @@ pub const QUEUES_MAX: u32 = 16_384;
 pub const READABLE: u32 = 4;
 /// Permission bit that allows producers to write to a topic. See also [`READABLE`].
 pub const WRITABLE: u32 = 2;
+/// The attribute that holds a topic's retention time in hours.
+///
+/// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/TopicAttributes.java
+pub const RETENTION_ATTRIBUTE: &str = "reserve.time";
 
 /// Configuration of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +31,7 @@ pub struct TopicConfig {
     #[serde(default)]
     pub is_ordered: bool,
     /// Topic attributes. `message.type` is one of NORMAL, FIFO, DELAY, TRANSACTION and MIXED.
-    /// `durability` is `quorum` or `async`.
+    /// `durability` is `quorum` or `async`. See also [`RETENTION_ATTRIBUTE`].
     #[serde(default)]
     pub attributes: Attributes,
 }
@@ -54,6 +58,12 @@ impl TopicConfig {
     pub fn message_type(&self) -> &str {
         let kind = self.attributes.get("message.type");
         kind.map_or("", |kind| &**kind)
+    }
+
+    /// Returns the topic's own retention time in milliseconds, or `None` if the default applies.
+    pub fn keep_ms(&self) -> Option<u64> {
+        let hours: u64 = self.attributes.get(RETENTION_ATTRIBUTE)?.parse().ok()?;
+        (hours > 0).then(|| hours.saturating_mul(3_600_000))
     }
 
     /// Returns whether a send may be acknowledged when only the leader has the message.

@@ -12,7 +12,7 @@ use diwan_rocketmq::{OffsetId, Properties, check_topic, key};
 
 use crate::api::message::{BODY_BYTES_MAX, Outgoing};
 use crate::api::{Delivered, Messages, offsets, produce};
-use crate::state::{Broker, DeliveryTime, Position, checksum};
+use crate::state::{Broker, DeliveryTime, Half, Position, checksum};
 
 /// The maximum number of messages of one log in a response.
 pub(super) const COUNT_MAX: usize = 1_000;
@@ -317,6 +317,11 @@ fn deliveries(state: &Broker, message: &Delivered) -> Vec<Delivery> {
     groups.collect()
 }
 
+/// Returns whether more than one check of a half message has been due, even if none was sent.
+fn is_stuck(half: &Half) -> bool {
+    half.checks.saturating_add(half.unsent_checks) > 1
+}
+
 pub(super) async fn transactions(messages: Messages, call: Call) -> Reply<HalfMessageList> {
     let (HalfMessageQuery { stuck }, (query, per_log)) = (call.query()?, paging(&call)?);
     let (mut transactions, mut total) = (Vec::new(), 0);
@@ -324,7 +329,7 @@ pub(super) async fn transactions(messages: Messages, call: Call) -> Reply<HalfMe
         let state = log.frozen();
         let matches = state
             .halves()
-            .filter(|(_, half)| (!stuck || half.checks > 1) && query.matches(&half.waiter.topic));
+            .filter(|(_, half)| (!stuck || is_stuck(half)) && query.matches(&half.waiter.topic));
         for (index, (position, half)) in matches.enumerate() {
             if index < per_log && query.includes(total) {
                 transactions.push(HalfMessage {

@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Filter;
-use crate::api::Messages;
 use crate::api::read_ahead::rotated_queues;
+use crate::api::{ChangeError, Messages};
 use crate::state::{Pop, Selection};
 
 /// Maximum number of messages that are read from one queue for one pop.
@@ -25,26 +25,32 @@ const SCAN_TIME_MAX: Duration = Duration::from_millis(200);
 const BATCHES: usize = 4;
 
 impl Messages {
-    /// Evaluates a filter for the messages that `pop` would deliver next.
+    /// Evaluates a filter for the messages that `pop` would deliver next. A queue whose index is
+    /// unreadable is left out, and `index_error` receives the reason.
     pub(in crate::api) async fn select(
         &self,
         pop: &Pop,
         filter: &Filter,
-    ) -> io::Result<Vec<Selection>> {
+        index_error: &mut Option<ChangeError>,
+    ) -> Vec<Selection> {
         let deadline = Instant::now() + SCAN_TIME_MAX;
         let mut wanted = BATCHES * pop.count as usize;
         let mut selections = Vec::new();
         for (queue, from) in self.undelivered(pop) {
             let selection = self.select_in(pop, filter, (queue, from), wanted, deadline);
-            if let Some(selection) = selection.await? {
-                wanted -= selection.matches.len();
-                selections.push(selection);
+            match selection.await {
+                Ok(Some(selection)) => {
+                    wanted -= selection.matches.len();
+                    selections.push(selection);
+                }
+                Ok(None) => {}
+                Err(error) => *index_error = Some(error.into()),
             }
             if wanted == 0 || Instant::now() >= deadline {
                 break;
             }
         }
-        Ok(selections)
+        selections
     }
 
     /// Returns queues from which the group can receive new messages now, each with the offset of
@@ -76,13 +82,20 @@ impl Messages {
     ) -> io::Result<Option<Selection>> {
         let mut selection = None::<Selection>;
         for offset in from..from + MESSAGES_PER_QUEUE_MAX {
-            let Some(place) = self.position_at(&pop.topic, queue, offset).await? else {
-                break;
+            let place = match self.position_at(&pop.topic, queue, offset).await {
+                Ok(Some(place)) => place,
+                Err(error) if selection.is_none() => return Err(error),
+                _ => break,
             };
-            // The selection ends before a message that this node cannot read yet.
-            let Some(message) = self.message(&pop.topic, queue, offset, place).await? else {
-                break;
+            let is_selected = match self.message(&pop.topic, queue, offset, place).await {
+                Ok(Some(message)) => self.matches_sql(filter, &pop.group, &message),
+                // The selection ends before a message that this node does not have yet.
+                Ok(None) => break,
+                // The pop releases an unreadable message, and a later one evaluates the filter.
+                Err(_) if self.state().lock().has_version_5() => true,
+                Err(error) => return Err(error),
             };
+
             let selection = selection.get_or_insert_with(|| Selection {
                 queue,
                 offsets: from..from,
@@ -90,7 +103,7 @@ impl Messages {
                 matches: Vec::new(),
             });
             selection.offsets.end = offset + 1;
-            if self.matches_sql(filter, &pop.group, &message) {
+            if is_selected {
                 selection.matches.push(offset);
             }
             if selection.matches.len() == wanted || Instant::now() >= deadline {

@@ -134,6 +134,8 @@ async fn pop(
         from_first: false,
         renews: request.auto_renew,
         attempt: attempt.map_or(0, |attempt| u64::from(state::checksum(&attempt))),
+        is_ordered: false,
+        id: 0,
     };
     let poll = request
         .long_polling_timeout

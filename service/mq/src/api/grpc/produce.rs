@@ -13,7 +13,7 @@ use super::{convert, namespace, ok, status};
 use crate::api::batch::{Batch, BatchError};
 use crate::api::message::Outgoing;
 use crate::api::{ChangeError, Messages, delay, route};
-use crate::state::{Command, DeliveryTime, Name, Position, Rejection};
+use crate::state::{DeliveryTime, Name, Position, Rejection};
 
 /// Stores all messages of a request, or none.
 ///
@@ -153,19 +153,16 @@ pub(super) async fn end(
         // The producer does not know the outcome yet. A later transaction check asks again.
         TransactionResolution::Unspecified => return StatusResponse { status: Some(ok()) },
     };
-    let ended = match request.transaction_id.parse().map(Position) {
-        Ok(place)
-            if messages
-                .half(place)
-                .await
-                .is_some_and(|half| half.waiter.topic == topic) =>
-        {
-            messages.change(Command::End { place, commit }).await
+    let ended = async {
+        let place = request.transaction_id.parse().map(Position);
+        let place = place.map_err(|_| Rejection::NoHalf)?;
+        if messages.half(place).await?.waiter.topic != topic {
+            return Err(Rejection::NoHalf.into());
         }
-        _ => Err(Rejection::NoHalf.into()),
+        messages.decide(place, commit).await
     };
     StatusResponse {
-        status: Some(ended.map_or_else(Status::from, |_| ok())),
+        status: Some(ended.await.map_or_else(Status::from, |()| ok())),
     }
 }
 

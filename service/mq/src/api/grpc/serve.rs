@@ -128,8 +128,7 @@ async fn respond(
         Ok(Some(message)) => {
             tokio::select! {
                 () = call(&messages, &client, method, &message.bytes, &answer) => {}
-                // The client cancelled the call. Any message popped for it is redelivered after its
-                // invisible duration.
+                // The client cancelled the call. Any message popped for it is released.
                 () = answer.given_up() => {}
             }
         }

@@ -30,9 +30,7 @@ pub(super) async fn execute(messages: &Messages, request: &Request) -> Outcome {
     match request.command.code {
         code::UPDATE_AND_CREATE_TOPIC => definitions::set_topic(messages, request).await,
         code::UPDATE_AND_CREATE_TOPIC_LIST => definitions::set_topics(messages, request).await,
-        code::DELETE_TOPIC_IN_BROKER | code::DELETE_TOPIC_IN_NAMESRV => {
-            definitions::delete_topic(messages, request).await
-        }
+        code::DELETE_TOPIC_IN_BROKER => definitions::delete_topic(messages, request).await,
         code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => {
             definitions::set_groups(messages, vec![request.typed()?]).await
         }

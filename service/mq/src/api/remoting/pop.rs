@@ -5,22 +5,28 @@
 //! apache/rocketmq:remoting/src/main/java/org/apache/rocketmq/remoting/protocol/header/{PopMessageRequestHeader,PopMessageResponseHeader,
 //! AckMessageRequestHeader,ChangeInvisibleTimeRequestHeader,ExtraInfoUtil}.java
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use diwan_rocketmq::codes::response;
+use diwan_rocketmq::key;
 use tokio::time::Instant;
 
 use super::request::{Outcome, Reply, Request, invalid};
 use super::session::Peer;
-use crate::api::{Messages, take};
+use crate::api::{Delivered, Messages, take};
 use crate::state::{Command, CommandResult, Pop, Receipt, checksum, retry_topic};
 
 /// Maximum number of messages per pop. RocketMQ has the same limit.
 const COUNT_MAX: u32 = 32;
 /// Maximum invisible time, in milliseconds.
 const HIDDEN_MS_MAX: u64 = 43_200_000;
-/// Revive queue ID reported to clients. It is constant, because Diwan has no revive queues.
+/// Revive queue IDs reported to clients. Diwan has no revive queues, but clients recognise an
+/// ordered pop by its ID.
+///
+/// Source: apache/rocketmq:common/src/main/java/org/apache/rocketmq/common/KeyBuilder.java
 const REVIVE_QUEUE: u32 = 0;
+const ORDERED_REVIVE_QUEUE: u32 = 999;
 
 pub(super) async fn pop(peer: &Peer, request: &Request) -> Outcome {
     let messages = &peer.messages;
@@ -48,34 +54,98 @@ pub(super) async fn pop(peer: &Peer, request: &Request) -> Outcome {
         from_first: request.command.fields.get("initMode") == Some("0"),
         renews: false,
         attempt: u64::from(checksum(attempt)),
+        is_ordered: request.number_or("order", false)?,
+        id: 0,
     };
+    if pop.is_ordered && !messages.state().lock().has_version_5() {
+        let why = "ordered pops are available after all members are upgraded";
+        return Err(Reply::new(response::SERVICE_NOT_AVAILABLE, why));
+    }
+
     let wait_ms: u64 = request.number_or("pollTime", 0)?;
     let until = Instant::now() + Duration::from_millis(wait_ms.min(take::WAIT_MS_MAX));
-    let found = messages.take(&pop, &filter, until, || ()).await?;
-    let Some((first, _)) = found.first() else {
-        return Err(header(
-            Reply::new(response::POLLING_TIMEOUT, "no new messages"),
-            messages.now_ms(),
-            hide_ms,
-        ));
+    let mut found = tokio::select! {
+        found = messages.take(&pop, &filter, until, || ()) => found?,
+        // The long poll of a consumer that has stopped must not spend a delivery attempt.
+        () = peer.link.pushes.closed() => Vec::new(),
+    };
+
+    let deliveries: Vec<_> = found.iter().map(|(delivery, _)| delivery).collect();
+    let remaining = messages.undelivered_count(&pop, &deliveries);
+    let Some(first) = deliveries.first() else {
+        let reply = Reply::new(response::POLLING_TIMEOUT, "no new messages");
+        let reply = header(reply, messages.now_ms(), hide_ms, pop.is_ordered);
+        return Err(reply.field("restNum", remaining));
     };
     let popped_ms = first.until_ms.saturating_sub(hide_ms);
+
     let mut body = Vec::new();
-    for (one, mut message) in found {
+    for (delivery, message) in &mut found {
         // Each earlier delivery that was not acknowledged counts as one reconsumption.
-        message.reconsume_times += one.attempt.saturating_sub(1);
+        message.reconsume_times += delivery.attempt.saturating_sub(1);
+        // A forwarded message may still have its old receipt, which the client would then use.
+        message.properties.remove(key::POP_RECEIPT);
         message.write(messages.store_host(), &mut body);
     }
+
     let reply = Reply::new(response::SUCCESS, "FOUND").body(body);
-    Ok(header(reply, popped_ms, hide_ms))
+    let reply = header(reply, popped_ms, hide_ms, pop.is_ordered).field("restNum", remaining);
+    let popped = found.iter().map(|(_, message)| message);
+    Ok(add_offsets(reply, popped, pop.is_ordered))
 }
 
-fn header(reply: Reply, popped_ms: u64, hide_ms: u64) -> Reply {
+fn header(reply: Reply, popped_ms: u64, hide_ms: u64, is_ordered: bool) -> Reply {
+    let revive_queue = if is_ordered {
+        ORDERED_REVIVE_QUEUE
+    } else {
+        REVIVE_QUEUE
+    };
     reply
         .field("popTime", popped_ms)
         .field("invisibleTime", hide_ms)
-        .field("reviveQid", REVIVE_QUEUE)
-        .field("restNum", 0)
+        .field("reviveQid", revive_queue)
+}
+
+/// Adds the fields from which the client builds each message's receipt. Their entries start with
+/// the topic kind, which is 1 for a retry topic, and the queue.
+fn add_offsets<'a>(
+    reply: Reply,
+    messages: impl Iterator<Item = &'a Delivered>,
+    is_ordered: bool,
+) -> Reply {
+    let mut queues = BTreeMap::<(u8, u32), BTreeMap<u64, u32>>::new();
+    for message in messages {
+        let kind = u8::from(message.topic.starts_with("%RETRY%"));
+        let retries_by_offset = queues.entry((kind, message.queue)).or_default();
+        retries_by_offset.insert(message.offset, message.reconsume_times);
+    }
+
+    let mut starts = Vec::new();
+    let mut offset_lists = Vec::new();
+    let mut retry_counts = Vec::new();
+    for ((kind, queue), retries_by_offset) in queues {
+        let offsets: Vec<_> = retries_by_offset.keys().map(u64::to_string).collect();
+        starts.push(format!("{kind} {queue} {}", offsets[0]));
+        offset_lists.push(format!("{kind} {queue} {}", offsets.join(",")));
+
+        for (offset, retries) in retries_by_offset
+            .iter()
+            .filter(|(_, retries)| **retries > 0)
+        {
+            retry_counts.push(format!("{kind} qo{queue}%{offset} {retries}"));
+        }
+        let fewest_retries = retries_by_offset.into_values().min().unwrap_or(0);
+        retry_counts.push(format!("{kind} {queue} {fewest_retries}"));
+    }
+
+    let reply = reply
+        .field("startOffsetInfo", starts.join(";"))
+        .field("msgOffsetInfo", offset_lists.join(";"));
+    if is_ordered {
+        reply.field("orderCountInfo", retry_counts.join(";"))
+    } else {
+        reply
+    }
 }
 
 /// Builds a receipt from a request. Its `extraInfo` field holds, separated by spaces: first offset,
@@ -130,5 +200,7 @@ pub(super) async fn hide(messages: &Messages, request: &Request) -> Outcome {
         ));
     };
     let popped_ms = until_ms.saturating_sub(ms);
-    Ok(header(Reply::ok(), popped_ms, ms))
+    let revive_queue = request.text("extraInfo")?.split(' ').nth(3);
+    let is_ordered = revive_queue.and_then(|id| id.parse().ok()) == Some(ORDERED_REVIVE_QUEUE);
+    Ok(header(Reply::ok(), popped_ms, ms, is_ordered))
 }

@@ -9,7 +9,7 @@ use super::request::{Outcome, Reply, Request, invalid};
 use super::rights;
 use crate::api::message::REGION;
 use crate::api::{ChangeError, Messages};
-use crate::state::{Back, Command, Position, Rejection, checksum};
+use crate::state::{Back, Command, Half, Position, Rejection, checksum};
 
 fn place(request: &Request, name: &str) -> Result<Position, Reply> {
     let offset: i64 = request.number(name)?;
@@ -33,20 +33,44 @@ pub(super) async fn end(messages: &Messages, request: &Request) -> Outcome {
         }
     };
     let place = place(request, "commitLogOffset")?;
-    let half = match messages.half(place).await {
-        Some(_) => messages.at(place, true).await?,
-        None => None,
-    };
-    // Source: apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/EndTransactionProcessor.java
-    let said = request.command.fields.get("producerGroup");
-    let own = half.filter(|half| {
-        let group = half.properties.get(key::PRODUCER_GROUP);
-        group.is_none() || group == said
-    });
-    let own = own.ok_or(ChangeError::from(Rejection::NoHalf))?;
-    rights::check_topic(messages, request, Right::Send, &own.topic)?;
-    messages.change(Command::End { place, commit }).await?;
+    let half = messages.half(place).await?;
+    if !is_sent_by_its_producer(messages, request, place, &half).await? {
+        return Err(ChangeError::from(Rejection::NoHalf).into());
+    }
+
+    rights::check_topic(messages, request, Right::Send, &half.waiter.topic)?;
+    messages.decide(place, commit).await?;
     Ok(Reply::ok())
+}
+
+/// Returns whether a decision names the producer group of its half message.
+///
+/// Source:
+/// apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/EndTransactionProcessor.java
+async fn is_sent_by_its_producer(
+    messages: &Messages,
+    request: &Request,
+    place: Position,
+    half: &Half,
+) -> std::io::Result<bool> {
+    let checksum_of = |field| checksum(request.optional(field).unwrap_or_default());
+    let stored_group = match half.producer_group {
+        Some(group) => group,
+        // The index of older half messages lacks the group, and their bytes may be unavailable.
+        None => match messages.at(place, true).await {
+            Ok(Some(message)) => checksum(
+                message
+                    .properties
+                    .get(key::PRODUCER_GROUP)
+                    .unwrap_or_default(),
+            ),
+            _ if half.waiter.id == checksum_of("msgId") => return Ok(true),
+            Ok(None) => return Ok(false),
+            Err(error) => return Err(error),
+        },
+    };
+
+    Ok(stored_group == 0 || stored_group == checksum_of("producerGroup"))
 }
 
 /// Handles a consumer's send-back: schedules the message for a retry, or moves it to the

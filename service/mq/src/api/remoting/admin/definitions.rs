@@ -10,7 +10,10 @@ use serde_json::{Map, Value, json};
 use crate::api::Messages;
 use crate::api::remoting::request::{Outcome, Reply, Request, invalid, text_of};
 use crate::api::system_topics::SYSTEM_ATTRIBUTE;
-use crate::state::{Attributes, Command, GroupConfig, QUEUES_MAX, READABLE, TopicConfig, WRITABLE};
+use crate::state::{
+    Attributes, Command, GroupConfig, QUEUES_MAX, READABLE, RETENTION_ATTRIBUTE, TopicConfig,
+    WRITABLE,
+};
 
 /// Maximum number of topics or groups in one request.
 const LIST_MAX: usize = 10_000;
@@ -108,6 +111,13 @@ fn topic_command(messages: &Messages, topic: TopicDefinition) -> Result<Command,
     }
     change_attributes(&mut config.attributes, topic.attributes);
     config.attributes.remove(SYSTEM_ATTRIBUTE);
+    if let Some(hours) = config.attributes.get(RETENTION_ATTRIBUTE)
+        && !hours.parse().is_ok_and(|hours: i64| hours >= -1)
+    {
+        return Err(invalid(format!(
+            "invalid {RETENTION_ATTRIBUTE} {hours:?} of topic {name}: use a number of hours, or -1 for the default"
+        )));
+    }
     Ok(Command::Topic(config))
 }
 
@@ -136,8 +146,7 @@ pub(super) async fn set_topics(messages: &Messages, request: &Request) -> Outcom
 
 pub(super) async fn delete_topic(messages: &Messages, request: &Request) -> Outcome {
     let name = request.name("topic")?;
-    // Admin tools send the deletion to both the broker and the name server, so a missing topic is
-    // not an error.
+    // As in RocketMQ, a missing topic is not an error.
     let gone = messages.change(Command::DeleteTopic(name)).await;
     match gone {
         Ok(_) | Err(crate::api::ChangeError::Refused(_)) => Ok(Reply::ok()),
@@ -191,7 +200,17 @@ fn retry_ms(policy: &Value) -> Vec<u64> {
 
 pub(super) async fn delete_group(messages: &Messages, request: &Request) -> Outcome {
     let name = request.name("groupName")?;
-    messages.change(Command::DeleteGroup(name)).await?;
+    // RocketMQ 4 calls the field `removeOffset`.
+    let removes_offsets =
+        request.number_or("cleanOffset", false)? || request.number_or("removeOffset", false)?;
+    let command = if removes_offsets || !messages.state().lock().has_version_5() {
+        Command::DeleteGroup(name)
+    } else {
+        Command::DeleteGroupKeepingOffsets(name)
+    };
+
+    messages.change(command).await?;
+    messages.read().await;
     Ok(Reply::ok())
 }
 

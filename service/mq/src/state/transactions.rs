@@ -1,0 +1,153 @@
+//! Half messages: storing them, deciding them, and scheduling their transaction checks.
+
+use diwan_service_host::Output;
+use serde::{Deserialize, Serialize};
+
+use super::broker::{Broker, Waiter};
+use super::clock::Moment;
+use super::command::{CommandResult, Event, Rejection, is_default};
+use super::position::Position;
+
+/// Topic that receives half messages that are still undecided after the last transaction check.
+pub const UNDECIDED_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
+
+/// Schedule on which producers are asked for the outcome of undecided transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checks {
+    /// Delay between storing a half message and its first check, in milliseconds.
+    pub first_ms: u64,
+    /// Interval between checks, in milliseconds.
+    pub every_ms: u64,
+    /// Maximum number of checks per half message.
+    pub count_max: u32,
+}
+
+impl Default for Checks {
+    fn default() -> Self {
+        Self {
+            first_ms: 6_000,
+            every_ms: 30_000,
+            count_max: 15,
+        }
+    }
+}
+
+/// A half message: a transactional message that is neither committed nor rolled back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Half {
+    /// The message to deliver if the transaction commits.
+    pub waiter: Waiter,
+    /// Time at which the message was stored, in milliseconds since the Unix epoch.
+    pub since_ms: u64,
+    /// Number of transaction checks that were sent.
+    pub checks: u32,
+    /// Number of checks that became due after the last one that was sent.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub unsent_checks: u32,
+    /// Checksum of the producer group, which is 0 if the message has none. It is `None` if the
+    /// message was stored before log version 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub producer_group: Option<u32>,
+    /// The time of the next check, on the timeout clock.
+    check_ms: u64,
+    due_ms: u64,
+}
+
+/// The parts of a half message that its producer has specified.
+pub(super) struct NewHalf {
+    pub(super) waiter: Waiter,
+    pub(super) producer_group: u32,
+    pub(super) due_ms: u64,
+    pub(super) check_after_s: u32,
+}
+
+impl Broker {
+    pub(super) fn add_half(&mut self, place: Position, new: NewHalf, now_ms: u64) {
+        let delay_ms = if new.check_after_s > 0 && self.has_version_3() {
+            u64::from(new.check_after_s) * 1_000
+        } else {
+            self.head.checks.first_ms
+        };
+        let check_ms = self.timeout_ms(now_ms) + delay_ms;
+
+        let half = Half {
+            waiter: new.waiter,
+            since_ms: now_ms,
+            checks: 0,
+            unsent_checks: 0,
+            producer_group: self.has_version_5().then_some(new.producer_group),
+            check_ms,
+            due_ms: new.due_ms,
+        };
+        self.waiting.halves.insert(place, half);
+        self.waiting.checks.insert((check_ms, place), ());
+    }
+
+    pub(super) fn end(
+        &mut self,
+        place: Position,
+        commit: bool,
+        now_ms: u64,
+        output: &mut Output<Self>,
+    ) -> CommandResult {
+        let Some(half) = self.waiting.halves.remove(&place) else {
+            return CommandResult::Refused(Rejection::NoHalf);
+        };
+        self.waiting.checks.remove(&(half.check_ms, place));
+
+        if !commit {
+            self.head.totals.rolled_back += 1;
+            self.withdraw(place, now_ms);
+            return CommandResult::Done;
+        }
+        if self.has_lost_its_topic(&half.waiter) {
+            return CommandResult::Refused(Rejection::NoTopic(half.waiter.topic));
+        }
+
+        self.head.totals.committed += 1;
+        if half.due_ms > now_ms {
+            self.waiting.timed.insert((half.due_ms, place), half.waiter);
+            return CommandResult::Done;
+        }
+        CommandResult::Stored(self.deliver(&half.waiter, place, now_ms, output))
+    }
+
+    /// Requests the check of a half message and schedules the next one. After the last check, it
+    /// moves the message to [`UNDECIDED_TOPIC`].
+    pub(super) fn start_check(&mut self, place: Position, now: Moment, output: &mut Output<Self>) {
+        let schedule = self.head.checks;
+        let counts_when_sent = self.has_version_5();
+        let Some(half) = self.waiting.halves.get_mut(&place) else {
+            return;
+        };
+
+        if half.checks < schedule.count_max {
+            if counts_when_sent {
+                half.unsent_checks = half.unsent_checks.saturating_add(1);
+            } else {
+                half.checks += 1;
+            }
+            half.check_ms = now.timeout_ms + schedule.every_ms;
+            self.waiting.checks.insert((half.check_ms, place), ());
+            output.event(Event::Check(place));
+        } else if let Some(half) = self.waiting.halves.remove(&place) {
+            let waiter = Waiter {
+                topic: UNDECIDED_TOPIC.into(),
+                queue: 0,
+                ..half.waiter
+            };
+            self.deliver(&waiter, place, now.wall_ms, output);
+        }
+    }
+
+    /// Counts a check that was sent. It counts once, even if several nodes have sent it.
+    pub(super) fn count_check(&mut self, place: Position) -> CommandResult {
+        if let Some(half) = self.waiting.halves.get_mut(&place)
+            && half.unsent_checks > 0
+        {
+            half.unsent_checks = 0;
+            half.checks += 1;
+        }
+        CommandResult::Done
+    }
+}

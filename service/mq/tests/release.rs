@@ -1,0 +1,124 @@
+//! Pops whose messages were not sent, and pops that request ordered delivery.
+
+use diwan_mq::state::{Command, Delivery, Pop, Release};
+
+use crate::groups::{HIDDEN_MS, group, pop};
+use crate::log::{Log, message};
+
+const BACKOFF_MAX_MS: u64 = 30_000;
+
+fn log_with(version: u32, group: Command, bodies: &[&str]) -> Log {
+    let mut log = Log::at_version(version);
+    log.apply(group);
+    for body in bodies {
+        log.put(message(body));
+    }
+    log
+}
+
+fn release(pop: u64, sent: &[Delivery]) -> Command {
+    Command::Release(Release {
+        group: "g".into(),
+        topic: "t".into(),
+        pop,
+        sent: sent.iter().map(|delivery| delivery.receipt).collect(),
+    })
+}
+
+fn attempts(deliveries: &[Delivery]) -> Vec<(u64, u32)> {
+    deliveries
+        .iter()
+        .map(|it| (it.offset, it.attempt))
+        .collect()
+}
+
+#[test]
+fn only_attempts_that_were_sent_lead_to_a_dead_letter() {
+    for is_ordered in [false, true] {
+        let mut log = log_with(5, group(1, is_ordered), &["a"]);
+
+        for attempt in 1..=2 {
+            for id in 1..=20 {
+                assert_eq!(attempts(&log.pop(Pop { id, ..pop(9) })), [(0, attempt)]);
+                log.apply_all(&[release(id, &[]), release(id, &[])]);
+                log.restore();
+                log.wait(BACKOFF_MAX_MS);
+            }
+            assert_eq!(log.popped(9), [("a".to_owned(), attempt)]);
+            log.wait(HIDDEN_MS);
+        }
+
+        assert_eq!(log.popped(9), []);
+        assert_eq!(log.bodies("%DLQ%g", 0), ["a"]);
+    }
+}
+
+#[test]
+fn a_release_affects_neither_sent_messages_nor_other_pops() {
+    let mut log = log_with(5, group(16, false), &["a", "b", "c", "d"]);
+    let first = log.pop(Pop { id: 1, ..pop(2) });
+    log.pop(Pop { id: 2, ..pop(1) });
+
+    log.apply(release(1, &first[1..]));
+    assert_eq!(attempts(&log.pop(pop(1))), [(3, 1)], "during the backoff");
+
+    log.wait(500);
+    assert_eq!(attempts(&log.pop(pop(9))), [(0, 1)]);
+    assert_eq!(log.ack(log.receipt("g", &first[1])), Ok(()));
+}
+
+#[test]
+fn a_pull_consumer_takes_over_a_released_message_without_its_attempt() {
+    let mut log = log_with(5, group(0, false), &["a"]);
+    log.pop(Pop { id: 1, ..pop(1) });
+    log.apply(release(1, &[]));
+
+    log.apply(Command::Claim {
+        group: "g".into(),
+        topic: "t".into(),
+        queue: 0,
+        ms: 1_000,
+    });
+    log.wait(BACKOFF_MAX_MS);
+    assert_eq!(log.bodies("%RETRY%g", 0), ["a"]);
+}
+
+#[test]
+fn an_ordered_pop_waits_for_the_previous_messages_in_any_group() {
+    let mut log = log_with(5, group(16, false), &["a", "b"]);
+    let ordered = Pop {
+        is_ordered: true,
+        ..pop(1)
+    };
+
+    let first = log.pop(ordered.clone());
+    assert_eq!(log.pop(ordered.clone()), []);
+
+    log.ack(log.receipt("g", &first[0])).unwrap();
+    assert_eq!(attempts(&log.pop(ordered)), [(1, 1)]);
+}
+
+#[test]
+fn version_4_ignores_the_commands_and_fields_of_version_5() {
+    let snapshot = |commands: &[Command]| {
+        let mut log = log_with(4, group(16, false), &["a", "b"]);
+        log.apply_all(commands);
+        log.snapshot()
+    };
+    let new_pop = Command::Pop(Pop {
+        is_ordered: true,
+        id: 1,
+        ..pop(1)
+    });
+    let deletion = Command::DeleteGroupKeepingOffsets("g".into());
+
+    assert_eq!(
+        snapshot(&[new_pop.clone(), new_pop, release(1, &[]), deletion]),
+        snapshot(&[
+            Command::Pop(pop(1)),
+            Command::Pop(pop(1)),
+            Command::Tick,
+            Command::Tick
+        ])
+    );
+}
