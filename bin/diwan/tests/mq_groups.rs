@@ -201,3 +201,38 @@ fn ten_thousand_long_polls_end_at_once_beside_a_consumer_that_reads_nothing() {
         (0..200).for_each(|_| assert_eq!(consumer.answer().unwrap().0.code, 0));
     }
 }
+
+#[test]
+fn a_topic_has_its_own_retention_time_until_it_is_removed() {
+    let (_root, queue, mut client) = with_orders();
+    queue.wait_for_current_version();
+    let keep_hours = || queue.node.get("/mq/v1/topics/orders")["config"]["keep_hours"].clone();
+
+    let output = queue.mq(&["topic", "put", "orders", "--keep-hours", "720"]);
+    assert!(output.contains("retention 720 h"), "{output}");
+    queue.mq(&["topic", "put", "orders", "--queues", "3"]);
+    assert_eq!(keep_hours(), 720);
+
+    for (attributes, expected_code, expected_hours) in [
+        ("+reserve.time=24", response::SUCCESS, json!(24)),
+        ("+reserve.time=3d", response::INVALID_PARAMETER, json!(24)),
+        ("+reserve.time=-1", response::SUCCESS, Value::Null),
+        ("+reserve.time=1", response::SUCCESS, json!(1)),
+    ] {
+        let fields = [
+            ("topic", "orders"),
+            ("readQueueNums", "3"),
+            ("writeQueueNums", "3"),
+            ("attributes", attributes),
+        ];
+        let (reply, _) = client.ask(code::UPDATE_AND_CREATE_TOPIC, &fields, b"");
+        assert_eq!((reply.code, keep_hours()), (expected_code, expected_hours));
+    }
+
+    queue.mq(&["topic", "put", "orders", "--keep-hours", "0"]);
+    assert_eq!(keep_hours(), Value::Null);
+    assert_eq!(
+        queue.node.get("/mq/v1/topics/orders")["default_keep_hours"],
+        72
+    );
+}

@@ -38,6 +38,8 @@ pub struct TopicSettings {
     pub write_queues: u32,
     pub perm: u32,
     pub is_ordered: bool,
+    /// The topic's own retention time. Null if the default applies.
+    pub keep_hours: Option<u64>,
     pub attributes: BTreeMap<String, String>,
 }
 
@@ -59,6 +61,8 @@ pub struct TopicQueue {
 pub struct TopicDetails {
     pub name: String,
     pub config: TopicSettings,
+    /// The retention time of topics that have none of their own, from `mq.keep_hours`.
+    pub default_keep_hours: u64,
     pub queues: Vec<TopicQueue>,
 }
 
@@ -74,6 +78,9 @@ pub struct PutTopic {
     pub kind: Option<String>,
     /// Durability mode: `quorum` or `async`.
     pub durability: Option<String>,
+    /// The topic's own retention time. 0 selects the default, `mq.keep_hours`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_hours: Option<u32>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -7,21 +7,26 @@
   import { NAME } from "./message";
   import { durabilities, m, messageTypes, permissions } from "./messages";
 
-  const DEFAULTS = { name: "", queues: 8, type: "MIXED", perm: "6", durability: "quorum" };
+  const DEFAULTS = { name: "", queues: 8, type: "MIXED", perm: "6", durability: "quorum", keepHours: null as number | null };
 
   const { name, small }: { name?: string; small?: boolean } = $props();
 
   let form = $state({ ...DEFAULTS });
   let isLoaded = $state(false);
+  let hadRetention = $state(false);
   let error: unknown = $state.raw();
   const settings = $derived({ queues: form.queues, type: form.type, perm: Number(form.perm), durability: form.durability });
+  // An empty field removes the topic's own retention time.
+  const keepHours = $derived(form.keepHours ?? (hadRetention ? 0 : undefined));
 
   async function onopen() {
     [form, isLoaded, error] = [{ ...DEFAULTS }, !name, undefined];
     if (!name) return;
     try {
-      const { write_queues: queues, perm, attributes } = (await get<TopicDetails>(path`/mq/v1/topics/${name}`)).config;
-      form = { name, queues, perm: String(perm), type: attributes["message.type"] ?? "MIXED", durability: attributes.durability ?? "quorum" };
+      const { write_queues: queues, perm, attributes, keep_hours } = (await get<TopicDetails>(path`/mq/v1/topics/${name}`)).config;
+      const type = attributes["message.type"] ?? "MIXED";
+      form = { name, queues, perm: String(perm), type, durability: attributes.durability ?? "quorum", keepHours: keep_hours ?? null };
+      hadRetention = keep_hours != null;
       isLoaded = true;
     } catch (thrown) {
       error = thrown;
@@ -31,7 +36,7 @@
   async function run() {
     const target = path`/mq/v1/topics/${form.name}`;
     if (!name) await rejectExisting(target, m.topicExists);
-    await put(target, settings);
+    await put(target, { ...settings, keep_hours: keepHours });
   }
 </script>
 
@@ -43,7 +48,7 @@
   primary={!name}
   {small}
   {onopen}
-  command={cli("mq", "topic", "put", form.name, settings)}
+  command={cli("mq", "topic", "put", form.name, settings, { "keep-hours": keepHours })}
   invalid={!isLoaded}
   {run}
   done={m.saved(form.name)}
@@ -58,5 +63,6 @@
     </div>
     <Field label={m.permission} options={optionsOf(permissions).reverse()} bind:value={form.perm} />
     <Field label={m.durability} options={optionsOf(durabilities)} bind:value={form.durability} />
+    <Field label={m.keepHours} type="number" min="1" step="1" hint={m.keepHoursHint} bind:value={form.keepHours} />
   {/if}
 </Action>

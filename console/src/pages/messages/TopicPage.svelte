@@ -39,6 +39,7 @@
       {@const { attributes, perm } = topic.config}
       {#if (attributes["message.type"] ?? "MIXED") !== "MIXED"}<Badge>{translate(messageTypes, attributes["message.type"] ?? "")}</Badge>{/if}
       {#if (perm & 6) !== 6}<Badge tone="warn">{translate(permissions, String(perm & 6))}</Badge>{/if}
+      <Badge>{m.retention(topic.config.keep_hours ?? topic.default_keep_hours)}</Badge>
     {/if}
   {/snippet}
   {#snippet actions()}

@@ -14,8 +14,9 @@ use diwan_admin::{ApiError, Empty, ErrorCode, Order};
 use diwan_rocketmq::check_topic;
 
 use super::{ChangeError, Messages, system_topics};
-use crate::state::{Broker, Command, Rejection, TopicConfig};
+use crate::state::{Broker, Command, RETENTION_ATTRIBUTE, Rejection, TopicConfig};
 
+const HOUR_MS: u64 = 3_600_000;
 const SORT_FIELDS: [&str; 4] = ["name", "queues", "messages", "type"];
 /// The body limit of the admin routes. JSON needs up to six bytes for each byte of a message.
 pub const ADMIN_BODY_BYTES_MAX: usize = 7 * super::message::BODY_BYTES_MAX;
@@ -162,14 +163,21 @@ async fn topic(messages: Messages, call: Call) -> Reply<TopicDetails> {
         config.get_or_insert_with(|| topic.config.clone());
     }
     let config = config.ok_or_else(|| ApiError::missing("topic", name))?;
+    let policy = messages.retention_policy();
+    let default_keep_ms = policy.map_or(messages.settings().keep.as_millis() as u64, |it| {
+        it.rule.keep_ms
+    });
+
     Ok(Json(TopicDetails {
         name: name.to_owned(),
+        default_keep_hours: default_keep_ms / HOUR_MS,
         config: TopicSettings {
             name: config.name.to_string(),
             read_queues: config.read_queues,
             write_queues: config.write_queues,
             perm: config.perm,
             is_ordered: config.is_ordered,
+            keep_hours: config.keep_ms().map(|ms| ms / HOUR_MS),
             attributes: config.attributes,
         },
         queues,
@@ -209,6 +217,25 @@ async fn put_topic(messages: Messages, call: Call) -> Reply<Empty> {
         config
             .attributes
             .insert("durability".to_owned(), durability);
+    }
+    match new.keep_hours {
+        Some(0) => drop(config.attributes.remove(RETENTION_ATTRIBUTE)),
+        Some(hours) => {
+            // An upgrade in progress would still delete the messages after `mq.keep_hours`.
+            if !messages
+                .all()
+                .iter()
+                .all(|log| log.state().lock().has_version_5())
+            {
+                let why =
+                    "a topic's own retention time is available after all members are upgraded";
+                return Err(ApiError::new(ErrorCode::Unavailable, why));
+            }
+            config
+                .attributes
+                .insert(RETENTION_ATTRIBUTE.to_owned(), hours.to_string());
+        }
+        None => {}
     }
     for log in messages.all() {
         log.change(Command::Topic(config.clone())).await?;

@@ -47,6 +47,9 @@ pub(super) struct Put {
     /// when only the leader has it, so a crash can lose it
     #[arg(long, value_parser = ["quorum", "async"])]
     durability: Option<String>,
+    /// Retention time of the topic's messages; 0 selects the default, `mq.keep_hours`
+    #[arg(long, value_name = "HOURS")]
+    keep_hours: Option<u32>,
 }
 
 impl Topic {
@@ -73,6 +76,7 @@ impl Topic {
                 r#type,
                 perm,
                 durability,
+                keep_hours,
             }) => {
                 let (path, kind) = (["topics", &topic], r#type.map(|it| it.to_ascii_uppercase()));
                 let old: Option<TopicDetails> = api.get(&path).fetch_if_exists()?;
@@ -81,6 +85,7 @@ impl Topic {
                     perm,
                     kind,
                     durability,
+                    keep_hours,
                 });
                 request.print(|_: Value| {
                     let new = api.get(&path).fetch::<TopicDetails>();
@@ -106,5 +111,10 @@ fn describe(topic: &TopicSettings) -> String {
         attribute("durability", "default"),
     );
     let (queues, perm) = (topic.write_queues, topic.perm);
-    format!("queues {queues}, type {kind}, perm {perm}, durability {durability}")
+    let retention = topic
+        .keep_hours
+        .map(|hours| format!(", retention {hours} h"));
+    let retention = retention.unwrap_or_default();
+
+    format!("queues {queues}, type {kind}, perm {perm}, durability {durability}{retention}")
 }
