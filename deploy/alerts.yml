@@ -133,6 +133,16 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot move the queue's segments to mq.tier, so its disk is filling"
+      - alert: DiwanQueueObjectsMissing
+        expr: diwan_mq_tier_missing_objects > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} objects that the queue needs are missing from mq.tier"
+      - alert: DiwanQueueObjectsEndangered
+        expr: diwan_mq_tier_endangered_objects > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Another cluster will delete {{ $value }} objects that this cluster's queue needs"
       - alert: DiwanQueueSealingFailing
         expr: diwan_mq_sealing_failing > 0
         for: 2m

@@ -20,7 +20,9 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::admin::stopped;
+use crate::settings::restored::TIER;
 use diwan_admin::ApiError;
+use diwan_admin::node::BackupQuery;
 
 /// Maximum number of 1 MiB chunks buffered for a slow reader.
 const WAITING_MAX: usize = 4;
@@ -64,7 +66,13 @@ pub(crate) struct Backups {
 }
 
 impl Backups {
-    pub(crate) async fn stream(self, with_traces: bool) -> Response {
+    /// Returns the URL of the queue's object storage.
+    fn object_store(&self) -> Option<String> {
+        let value: toml::Value = self.settings.get(TIER)?.parse().ok()?;
+        value.as_str().map(str::to_owned)
+    }
+
+    pub(crate) async fn stream(self, query: &BackupQuery) -> Response {
         if let Some(engine) = &self.engine {
             let why = format!(
                 "the logs are in {engine}; take a point-in-time backup of that store instead \
@@ -81,7 +89,9 @@ impl Backups {
             return ApiError::with_status(StatusCode::CONFLICT, why).into_response();
         }
         let is_running = Running(self.is_running.clone());
-        let files = if with_traces {
+        let object_store = self.object_store();
+        let is_self_contained = query.self_contained == "true";
+        let files = if query.traces == "true" {
             traces(&self.data)
         } else {
             Ok(Vec::new())
@@ -101,6 +111,8 @@ impl Backups {
                         program: self.version.to_owned(),
                         began_ms: u64::try_from(began).unwrap_or(u64::MAX),
                         settings: Arc::unwrap_or_clone(self.settings),
+                        object_store,
+                        is_self_contained,
                     },
                     node: self.node,
                     logs: groups,

@@ -43,7 +43,10 @@ mod summary;
 mod transport;
 
 pub use diwan_role::settings::ConfigError;
-pub use roles::{ROLES, after_restore, all_logs, external_logs, machine_with_files, roles_without};
+pub use roles::{
+    ROLES, after_restore, after_restored_file, all_logs, external_logs, machine_with_files,
+    roles_without,
+};
 pub use run::{ServeError, end_of_input, run};
 pub use settings::help as settings_help;
 pub use settings::{Overrides, security};

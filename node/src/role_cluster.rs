@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use diwan_log::{LogTime, ProposalError};
 use diwan_raft::PeerId;
-use diwan_role::{Cluster, Handler, RetainedEntries, Task};
+use diwan_role::{Cluster, Epoch, Handler, RetainedEntries, Task};
 use diwan_runtime::{EntryReader, NodeHandle, ProposeError, ServiceError};
 use diwan_service_host::{
     AttemptError, Barrier, CallError, Caller, OnAccepted, OnOutcome, PendingCall, Proposal,
@@ -154,6 +154,14 @@ impl RetainedEntries for LogEntries {
         Box::pin(
             async move { node.ask(move |node| node.is_being_copied(log)).await != Some(false) },
         )
+    }
+
+    fn is_damaged(&self, path: &Path) -> bool {
+        self.node.damage_list().get(path).is_some()
+    }
+
+    fn epoch(&self) -> Task<'_, Option<Epoch>> {
+        Box::pin(async { Some(Epoch::from_suffix(&self.node.cluster_suffix().await?)) })
     }
 }
 

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use diwan_log::StateMachine;
-use diwan_mq::state::Broker;
+use diwan_mq::state::{Broker, Segment};
 use diwan_role::RoleDescriptor;
-use diwan_service_host::State;
+use diwan_service_host::{Service as _, State};
 
 /// The roles that a node can have.
 pub static ROLES: [&RoleDescriptor; 10] = [
@@ -51,6 +51,11 @@ pub fn roles_without(logs: &[&str]) -> Vec<&'static str> {
 pub fn after_restore(log: &str) -> Option<Bytes> {
     let role = ROLES.iter().find(|role| role.logs.contains(&log))?;
     Some(role.after_restore?(diwan_call::now_ns() / 1_000_000))
+}
+
+/// Returns the command after which the queue reads a tiered segment from the restored `file`.
+pub fn after_restored_file(file: &str) -> Option<Bytes> {
+    Some(Broker::encode(&[Segment::return_to_disk(file)?]))
 }
 
 /// Creates an empty state machine for `log`, if its state refers to attached files.

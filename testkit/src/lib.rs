@@ -15,6 +15,7 @@ mod http;
 mod node;
 mod ports;
 mod process;
+mod s3_server;
 mod slow_machine;
 mod wait;
 
@@ -26,6 +27,7 @@ pub use node::Node;
 pub use ports::{free_address, free_host, free_port, free_ports, lock_fixed_port};
 pub use process::{KillOnDrop, Process, decode_output, send_signal};
 pub use rustix::process::Signal;
+pub use s3_server::{S3Health, S3Server, S3State};
 pub use slow_machine::SlowMachine;
 pub use wait::{
     Outcome, eventually, eventually_async, eventually_value, eventually_value_async,

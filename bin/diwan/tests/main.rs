@@ -41,6 +41,7 @@ mod mq_pop_requests;
 mod mq_queries;
 mod mq_sealing;
 mod mq_segments;
+mod mq_tier;
 mod nacos_import;
 mod node_port;
 mod observe;

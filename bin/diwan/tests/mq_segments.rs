@@ -33,7 +33,7 @@ pub fn start(root: &Path, host: &str, settings: &[(&str, &str)], more: &[&str]) 
     start_queue_only(builder.args(more), root, host)
 }
 
-fn start_queue_only(builder: NodeBuilder, root: &Path, host: &str) -> Node {
+pub fn start_queue_only(builder: NodeBuilder, root: &Path, host: &str) -> Node {
     let disabled_roles = [
         "registry", "tx", "saga", "job", "quota", "observe", "config", "db",
     ];
@@ -234,6 +234,7 @@ fn segments_move_to_the_tier_and_sends_continue_while_it_is_down() {
     let settings = [
         ("DIWAN__MQ__TIER", &*tier),
         ("DIWAN__MQ__TIER_LOCAL_MB", "0"),
+        ("DIWAN__MQ__TIER_GRACE_HOURS", "0"),
     ];
     let (nodes, start_third) = cluster_with_segments(root.path(), &settings);
     for node in &nodes {
@@ -271,10 +272,12 @@ fn segments_move_to_the_tier_and_sends_continue_while_it_is_down() {
     let restored = restore(root.path(), &backup, &settings);
     assert_has(&restored, 150);
     let objects = Bucket::open(tier.parse().unwrap()).unwrap();
-    assert!(objects.list("mq").unwrap().len() >= 4);
+    let count_objects = || objects.list("mq").map(Result::unwrap).count();
+    assert!(count_objects() >= 4);
+    restored.cli_ok(&["mq", "tier", "adopt", "--all"]);
     restored.wait_for_ok("DELETE /mq/v1/topics/orders", "");
     wait_for_metric(&restored, "diwan_mq_tiered_bytes", |bytes| bytes == 0.0);
-    assert_eq!(objects.list("mq").unwrap(), [] as [String; 0]);
+    eventually_value(count_objects, |count| *count == 0);
 }
 
 /// Starts a relay to the S3 server that stalls each connection after `bytes` have passed to the

@@ -20,11 +20,12 @@ const SECRET: [&str; 8] = [
 ];
 
 /// Prefixes of the routes on which only an administrator may make changes.
-const CLUSTER: [&str; 6] = [
+const CLUSTER: [&str; 7] = [
     "/clock/",
     "/cluster/",
     "/meta/",
     "/metrics/v1/receivers",
+    "/mq/v1/tier/",
     "/raft/",
     "/registry/v1/keys",
 ];

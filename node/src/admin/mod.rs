@@ -114,7 +114,7 @@ POST /cluster/add                 ?peer=IP:PORT: add a node to all groups; /clus
 POST /cluster/recover             ?accept_loss=yes: continue with the nodes that share this node's data
 GET  /clock                       the time that this node uses, and the clock offsets of all nodes
 POST /clock/confirm               accept a jump of this node's clock; /clock/repair: discard future times in the logs
-GET  /backup                      stream a backup of this node; ?traces=true includes traces
+GET  /backup                      stream a backup of this node; ?traces=true includes traces, ?self_contained=true tiered segments
 GET  /audit                       audit log of this node; ?limit=&contains=
 GET  /security/v1/ports           each open port with its authentication, encryption and allow list
 GET  /watch                       ?path=/cluster&path=..: stream the responses of these routes as events when they change
@@ -268,8 +268,7 @@ async fn openapi(_: Admin, _: Call) -> Result<impl IntoResponse, ApiError> {
 }
 
 async fn backup(admin: Admin, call: Call) -> Result<Response, ApiError> {
-    let with_traces = call.query::<BackupQuery>()?.traces == "true";
-    Ok(admin.backups.stream(with_traces).await)
+    Ok(admin.backups.stream(&call.query::<BackupQuery>()?).await)
 }
 
 async fn cluster_status(admin: Admin, _: Call) -> Reply<ClusterStatus> {

@@ -3,7 +3,6 @@
 //! Any node can serve an operator, because it forwards each request to the group's leader.
 
 pub(crate) mod conflict;
-mod epoch;
 mod member_health;
 mod membership;
 pub(crate) mod monitor;
@@ -19,6 +18,7 @@ use bytes::Bytes;
 use diwan_admin::logs::{RaftGroup, RaftResult};
 use diwan_jraft::Message;
 use diwan_raft::{ErrorCode, PeerId};
+use diwan_role::Epoch;
 use diwan_runtime::{CliClient, NAME_CLASS, NodeHandle, ServiceReply};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -30,7 +30,6 @@ use crate::admin::raft::describe;
 use crate::clock;
 use crate::raft_operation::{MemberResponse, Operation};
 use crate::settings::Settings;
-use epoch::Epoch;
 pub(crate) use membership::{Change, apply};
 pub(crate) use recovery::recover;
 pub(crate) use status::{status, status_in_engine};

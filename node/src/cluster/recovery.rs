@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use diwan_admin::cluster::{GroupChange, MembershipResult};
 use diwan_raft::PeerId;
+use diwan_role::Epoch;
 use diwan_runtime::{GroupMetrics, NodeHandle};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::conflict::History;
-use super::epoch::Epoch;
 use super::monitor::Monitor;
 use super::{ASK_TIMEOUT, LeaderRequest, NodeReport, PAUSE, execute_at, probe};
 use crate::raft_operation::Operation;

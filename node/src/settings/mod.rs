@@ -2,7 +2,7 @@
 
 pub mod help;
 mod host;
-mod restored;
+pub(crate) mod restored;
 mod sections;
 pub(crate) mod shared;
 

@@ -12,9 +12,9 @@ use toml::{Table, Value};
 
 use super::tables;
 
-/// This setting must be given explicitly. Otherwise a trial restore would delete the objects of the
-/// cluster that is still running.
-const TIER: &str = "mq.tier";
+/// This setting must be given explicitly, so that a trial restore uses the bucket of the running
+/// cluster only on request.
+pub(crate) const TIER: &str = "mq.tier";
 
 /// Adds the restored values of the keys that `file` does not set, and returns those keys.
 pub(super) fn add_defaults(file: &mut Table, data: &Path) -> Result<BTreeSet<String>, ConfigError> {

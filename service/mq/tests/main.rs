@@ -11,5 +11,7 @@ mod release;
 mod retention;
 mod sealing;
 mod segments;
+mod tier_ownership;
+mod tier_prefetch;
 mod topic_retention;
 mod worlds;

@@ -9,6 +9,8 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use diwan_mq::segment::{Access, LogEntry, Reader, SegmentError, Store, Tier};
 use diwan_mq::state::{Broker, Command, Load, Segment};
+use diwan_objects::ListedObject;
+use diwan_role::Epoch;
 use tempfile::TempDir;
 
 use crate::log::Log;
@@ -31,6 +33,8 @@ pub enum Fault {
 pub struct MemoryTier {
     pub objects: Mutex<BTreeMap<String, Vec<u8>>>,
     pub fault: Mutex<Fault>,
+    /// The size of each read.
+    pub reads: Mutex<Vec<u64>>,
 }
 
 impl MemoryTier {
@@ -54,6 +58,7 @@ impl Tier for MemoryTier {
     }
 
     fn read(&self, object: &str, range: Range<u64>) -> io::Result<Bytes> {
+        self.reads.lock().unwrap().push(range.end - range.start);
         self.with(object, |bytes| {
             let [start, end] = [range.start, range.end].map(|at| bytes.len().min(at as usize));
             Bytes::copy_from_slice(&bytes[start..end])
@@ -65,6 +70,7 @@ impl Tier for MemoryTier {
         let mut bytes = Vec::new();
         content.read_to_end(&mut bytes)?;
         match *self.fault.lock().unwrap() {
+            _ if bytes.is_empty() => {}
             Fault::FlippedBit => bytes[20] ^= 1,
             Fault::Truncated => drop(bytes.pop()),
             _ => {}
@@ -73,11 +79,26 @@ impl Tier for MemoryTier {
         self.fail_if(Fault::LostResponse)
     }
 
-    fn delete_all(&self, directory: &str) -> io::Result<()> {
+    fn delete(&self, object: &str) -> io::Result<()> {
         self.fail_if(Fault::Down)?;
-        let (mut objects, prefix) = (self.objects.lock().unwrap(), format!("{directory}/"));
-        objects.retain(|name, _| !name.starts_with(&prefix));
+        self.objects.lock().unwrap().remove(object);
         Ok(())
+    }
+
+    fn list(&self, directory: &str) -> Box<dyn Iterator<Item = io::Result<ListedObject>>> {
+        if let Err(error) = self.fail_if(Fault::Down) {
+            return Box::new(std::iter::once(Err(error)));
+        }
+
+        let objects = self.objects.lock().unwrap();
+        let inside = objects
+            .iter()
+            .filter(|(name, _)| name.starts_with(directory));
+        let listed = inside.map(|(name, content)| ListedObject {
+            name: name.clone(),
+            bytes: content.len() as u64,
+        });
+        Box::new(listed.map(Ok).collect::<Vec<_>>().into_iter())
     }
 }
 
@@ -164,7 +185,12 @@ impl Log {
         for segment in state.segments() {
             let store = &self.segments.store;
             if !retained.contains_key(&segment.last) {
-                if store.delete_objects(segment).is_ok() {
+                if store
+                    .inventory(Epoch::default())
+                    .unwrap()
+                    .release(segment, 0)
+                    .is_ok()
+                {
                     self.apply(Command::Forget(vec![segment.last]));
                 }
             } else if segment.object.is_none() && store.has(segment) {
@@ -173,12 +199,22 @@ impl Log {
                     .unwrap();
             }
         }
-        self.segments.store.sweep(&self.state.lock()).unwrap();
+
+        let store = &self.segments.store;
+        let state = self.state.lock().frozen();
+        store.sweep(&state).unwrap();
+
+        let reviewed = store.inventory(Epoch::default()).unwrap().review(&state, 0);
+        let is_down = *self.segments.tier.fault.lock().unwrap() == Fault::Down;
+        assert_eq!(reviewed.is_err(), is_down);
     }
 
     /// Uploads a segment and returns its new description.
     pub fn upload(&mut self, segment: &Segment) -> Result<Segment, SegmentError> {
-        let (object, segment) = (self.segments.store.upload(segment)?, segment.last);
+        let (object, segment) = (
+            self.segments.store.upload(segment, &Epoch::default())?,
+            segment.last,
+        );
         self.apply(Command::Tiered { segment, object });
         Ok(*self.state.lock().segment_of(segment).unwrap())
     }

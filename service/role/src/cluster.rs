@@ -10,7 +10,7 @@ use bytes::Bytes;
 use diwan_log::LogTime;
 use diwan_service_host::{Barrier, Caller, Proposer};
 
-use crate::Task;
+use crate::{Epoch, Task};
 
 /// Sends the response to a call from another node. Dropping it reports a failure to the caller.
 pub type Reply = Box<dyn FnOnce(Bytes) + Send>;
@@ -80,4 +80,11 @@ pub trait RetainedEntries: Send + Sync {
 
     /// Returns whether a backup is reading the log, so that its attachments must not change.
     fn is_being_copied(&self) -> Task<'static, bool>;
+
+    /// Returns whether the scrub has reported the file at `path` as damaged.
+    fn is_damaged(&self, path: &Path) -> bool;
+
+    /// Returns the cluster's epoch, or `None` if the node has stopped. A new member has the epoch
+    /// only after it has contacted the leader.
+    fn epoch(&self) -> Task<'_, Option<Epoch>>;
 }

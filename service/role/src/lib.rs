@@ -8,6 +8,7 @@
 mod cluster;
 mod cluster_view;
 mod descriptor;
+mod epoch;
 mod local_config;
 mod local_metrics;
 mod local_registry;
@@ -23,6 +24,7 @@ pub mod settings;
 pub use cluster::{Cluster, Handler, Reply, RetainedEntries};
 pub use cluster_view::{Availability, ClusterView, SettingsByNode};
 pub use descriptor::RoleDescriptor;
+pub use epoch::Epoch;
 pub use local_config::{ConfigService, ConfigValue, LocalConfig};
 pub use local_metrics::{LocalMetrics, MetricsService, OwnMetrics, SamplesError};
 pub use local_registry::{

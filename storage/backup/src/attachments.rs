@@ -1,19 +1,21 @@
-//! Checks that a backup has an intact copy of each file that its logs need.
+//! Checks that a backup has an intact copy of each file that its logs need, and collects the objects
+//! that they need.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use diwan_log::StateMachine;
 use diwan_log::provider::{self, Applier};
+use diwan_log::{RequiredObject, StateMachine};
 use diwan_runtime::{AttachmentChecksum, attachment_directory};
 
 use crate::format::{Entry, Log, Part};
+use crate::objects::ObjectsByLog;
 
 /// Creates the empty state machine of a log that has attachments. Backups of earlier releases do
-/// not list their files, so the list is obtained by replaying the log.
+/// not list their files and objects, so the lists are obtained by replaying the log.
 pub type MachineFactory = fn(&str) -> Option<Box<dyn StateMachine>>;
 
-/// The replay of a log without a list of files.
+/// The replay of a log without lists of files and objects.
 struct Replay {
     log: Log,
     machine: Applier,
@@ -50,22 +52,26 @@ impl Replay {
 /// Observes the parts of a backup. Paths are relative to the data directory.
 pub(crate) struct AttachmentCheck {
     machines: MachineFactory,
+    is_self_contained: bool,
     replay: Option<Replay>,
     directories: Vec<String>,
     required: BTreeSet<String>,
     checksums: BTreeMap<String, AttachmentChecksum>,
     current_file: String,
+    pub(crate) objects: ObjectsByLog,
 }
 
 impl AttachmentCheck {
-    pub(crate) fn new(machines: MachineFactory) -> Self {
+    pub(crate) fn new(machines: MachineFactory, is_self_contained: bool) -> Self {
         Self {
             machines,
+            is_self_contained,
             replay: None,
             directories: Vec::new(),
             required: BTreeSet::new(),
             checksums: BTreeMap::new(),
             current_file: String::new(),
+            objects: ObjectsByLog::new(),
         }
     }
 
@@ -103,8 +109,9 @@ impl AttachmentCheck {
     fn start_log(&mut self, log: &Log) {
         self.directories.push(attachment_directory(&log.name));
 
-        if let Some(names) = &log.required_files {
+        if let (Some(names), Some(objects)) = (&log.required_files, &log.required_objects) {
             self.require(log, names);
+            self.require_objects(log, objects.iter().map(|listed| listed.0.clone()));
         } else {
             self.replay = (self.machines)(&log.name).map(|machine| Replay {
                 log: log.clone(),
@@ -119,6 +126,7 @@ impl AttachmentCheck {
             replay.load_snapshot()?;
             let first_entry = replay.log.after.0.saturating_add(1);
             self.require(&replay.log, &replay.machine.required_files(first_entry));
+            self.require_objects(&replay.log, replay.machine.required_objects());
         }
         Ok(())
     }
@@ -127,6 +135,17 @@ impl AttachmentCheck {
         let directory = attachment_directory(&log.name);
         self.required
             .extend(names.iter().map(|name| format!("{directory}/{name}")));
+    }
+
+    fn require_objects(&mut self, log: &Log, objects: impl IntoIterator<Item = RequiredObject>) {
+        for object in objects {
+            if self.is_self_contained {
+                self.require(log, &[object.file]);
+            } else {
+                let of_log = self.objects.entry(log.name.clone()).or_default();
+                of_log.insert(object.name, object.bytes);
+            }
+        }
     }
 
     /// Describes each missing or corrupt file, after the last part.

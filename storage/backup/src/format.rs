@@ -13,6 +13,8 @@ use diwan_raft::LogId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::objects::{ListedObject, ObjectStoreError, ObjectsByLog};
+
 const NAME: &[u8] = b"DIWAN BACKUP ";
 /// Format version and line break, written after the format name.
 const VERSION: &[u8; 2] = b"1\n";
@@ -52,13 +54,19 @@ pub enum BackupError {
     /// The node could not complete the backup, for the given reason.
     #[error("the node aborted the backup: {0}")]
     Aborted(String),
-    /// Files that a log needs are missing or corrupt. Each item describes one.
+    /// Files or objects that a log needs are missing or corrupt. Each item describes one.
     #[error(
         "the backup is incomplete: {}. Use another backup, or restore the remaining data with \
          `diwan restore --accept-loss`",
         .0.join(", ")
     )]
     Incomplete(Vec<String>),
+    /// The objects that the backup needs could not be checked.
+    #[error(
+        "cannot check the objects that the backup needs: {0}. Check the AWS_* variables, or name \
+         the objects' location with --tier"
+    )]
+    ObjectStore(#[from] ObjectStoreError),
     /// A part is invalid, of an unknown kind or out of order.
     #[error("the backup is corrupt at byte {at}: {what}")]
     Malformed {
@@ -81,6 +89,10 @@ pub struct Head {
     pub began_ms: u64,
     /// The cluster-wide settings in TOML syntax, by their dotted names. A secret is a digest.
     pub settings: BTreeMap<String, String>,
+    /// URL of the object storage in which each log has a directory.
+    pub object_store: Option<String>,
+    /// Whether the backup includes the objects of its logs as files.
+    pub is_self_contained: bool,
 }
 
 /// Header of one log. Its snapshot, entries and archive records follow in that order.
@@ -98,6 +110,9 @@ pub(crate) struct Log {
     /// Names of the attachments that the state needs. Earlier releases did not write this list.
     #[serde(default)]
     pub(crate) required_files: Option<Vec<String>>,
+    /// The objects that the state needs. Earlier releases did not write this list.
+    #[serde(default)]
+    pub(crate) required_objects: Option<Vec<ListedObject>>,
 }
 
 /// Summary of a backup's content.
@@ -117,6 +132,9 @@ pub struct Total {
     /// Description of each missing or corrupt file. The reader of a backup determines them.
     #[serde(skip)]
     pub defects: Vec<String>,
+    /// The objects that the backup needs and does not include. The reader determines them.
+    #[serde(skip)]
+    pub objects: ObjectsByLog,
 }
 
 /// A log entry. `command` is `None` for entries other than commands.

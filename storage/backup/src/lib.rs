@@ -10,10 +10,13 @@
 //!   the normal recovery code.
 //! - Each log is copied after a read barrier. Any member can serve the backup, and it contains
 //!   every write acknowledged before it started.
+//! - A backup lists the objects that its logs keep in object storage, and [`check_objects`] looks for
+//!   them. A self-contained backup includes them as files instead.
 
 mod attachments;
 mod format;
 pub mod fuzz;
+mod objects;
 mod read;
 mod restore;
 mod settings;
@@ -21,7 +24,8 @@ mod write;
 
 pub use attachments::MachineFactory;
 pub use format::{BackupError, Head, Total, decode_records, encode_records};
+pub use objects::{ObjectCheck, ObjectStoreError, ObjectsByLog, check_objects};
 pub use read::verify;
-pub use restore::{RestoreError, RestoreOptions, restore};
+pub use restore::{RestoreError, RestoreOptions, Restored, restore};
 pub use settings::{SETTINGS_FILE, restored_settings};
 pub use write::{Source, write};

@@ -36,7 +36,7 @@ pub(crate) fn read<S: Sink>(
     // Index of the last entry read from the current log, and the index at which that log must end.
     let mut entries = None::<(u64, u64)>;
     let mut in_file = false;
-    let mut attachments = AttachmentCheck::new(machines);
+    let mut attachments = AttachmentCheck::new(machines, head.is_self_contained);
     loop {
         let at = reader.at;
         let part = reader.part()?;
@@ -78,6 +78,7 @@ pub(crate) fn read<S: Sink>(
             Part::Data(data) if in_file => sink.data(&data)?,
             Part::End(mut total) => {
                 total.defects = attachments.defects();
+                total.objects = attachments.objects;
                 reader.end()?;
                 return Ok((sink, head, total));
             }
@@ -112,6 +113,7 @@ impl Sink for Nowhere {
 }
 
 /// Reads a whole backup and verifies all checksums, and that it has each file that its logs need.
+/// [`check_objects`](crate::check_objects) completes the verification.
 ///
 /// # Errors
 ///

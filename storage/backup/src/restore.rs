@@ -9,11 +9,13 @@ use bytes::Bytes;
 use diwan_archive::{Archive, Record, Retention};
 use diwan_log::LogTime;
 use diwan_log::provider::{Envelope, Kind};
+use diwan_objects::Location;
 use diwan_raft::{Configuration, Entry as RaftEntry, LogId, Payload, PeerId, SnapshotMeta};
 use diwan_runtime::{NewSnapshot, StartError, Stopped, is_half_copied};
 
 use crate::attachments::MachineFactory;
 use crate::format::{BackupError, Entry, Head, Log, Total};
+use crate::objects::{ObjectCheck, check_objects};
 use crate::read::{Sink, read};
 
 /// Maximum number of records queued in an archive between two syncs.
@@ -53,10 +55,28 @@ pub struct RestoreOptions<'a> {
     /// Returns, for a log name, a command to append. That command tells the state machine that its
     /// state is an old copy and that clients may have seen later changes.
     pub last_command: LastCommand,
+    /// Returns, for the name of a file that a self-contained backup has instead of an object, the
+    /// command after which the state machine uses that file.
+    pub file_command: FileCommand,
+    /// The location of the objects, if it is not the one that the backup names.
+    pub object_store: Option<&'a Location>,
     /// The state machines of the logs that have attachments.
     pub machines: MachineFactory,
     /// Whether to restore a backup that has [defects](Total::defects).
     pub accepts_loss: bool,
+}
+
+/// The result of a restore.
+#[derive(Debug)]
+pub struct Restored {
+    /// Name of the restored node.
+    pub node: PeerId,
+    /// Header of the backup.
+    pub head: Head,
+    /// Summary of the backup, with the defects that were accepted.
+    pub total: Total,
+    /// The outcome of the check of the objects, or `None` if its failure was accepted.
+    pub objects: Option<ObjectCheck>,
 }
 
 /// Restores a backup into the empty directory `path`.
@@ -65,14 +85,28 @@ pub struct RestoreOptions<'a> {
 ///
 /// # Errors
 ///
-/// Fails if the backup is corrupt, the directory is not empty or a write fails.
+/// Fails if the backup is corrupt, its objects are missing or cannot be checked, the directory is not
+/// empty or a write fails.
 pub fn restore(
     input: impl Read,
     path: &Path,
     options: RestoreOptions<'_>,
-) -> Result<(PeerId, Head, Total), RestoreError> {
-    let began = |head: &Head| Restoring::begin(path, options.node, head, options.last_command);
-    let (mut restoring, head, total) = read(input, options.machines, began)?;
+) -> Result<Restored, RestoreError> {
+    let began = |head: &Head| Restoring::begin(path, head, options);
+    let (mut restoring, head, mut total) = read(input, options.machines, began)?;
+
+    let objects = match check_objects(&head, &total, options.object_store) {
+        Ok(check) => Some(check),
+        Err(BackupError::Incomplete(defects)) => {
+            total.defects.extend(defects);
+            None
+        }
+        Err(error) if options.accepts_loss => {
+            total.defects.push(error.to_string());
+            None
+        }
+        Err(error) => return Err(error.into()),
+    };
     if !total.defects.is_empty() && !options.accepts_loss {
         return Err(BackupError::Incomplete(total.defects).into());
     }
@@ -81,13 +115,21 @@ pub fn restore(
     restoring.end_log()?;
     restoring.end_file()?;
     restoring.stopped.finish()?;
-    Ok((restoring.node, head, total))
+    Ok(Restored {
+        node: restoring.node,
+        head,
+        total,
+        objects,
+    })
 }
 
 type LastCommand = fn(&str) -> Option<Bytes>;
+type FileCommand = fn(&str) -> Option<Bytes>;
 
 struct Restoring {
     last_command: LastCommand,
+    /// It is set only for a self-contained backup.
+    file_command: Option<FileCommand>,
     path: PathBuf,
     node: PeerId,
     stopped: Stopped,
@@ -98,13 +140,8 @@ struct Restoring {
 }
 
 impl Restoring {
-    fn begin(
-        path: &Path,
-        node: Option<&PeerId>,
-        head: &Head,
-        last_command: LastCommand,
-    ) -> Result<Self, RestoreError> {
-        let node = match node {
+    fn begin(path: &Path, head: &Head, options: RestoreOptions<'_>) -> Result<Self, RestoreError> {
+        let node = match options.node {
             Some(node) => node.clone(),
             None => {
                 let named = head.node.parse();
@@ -135,7 +172,8 @@ impl Restoring {
             }
         }
         Ok(Self {
-            last_command,
+            last_command: options.last_command,
+            file_command: head.is_self_contained.then_some(options.file_command),
             path: path.to_owned(),
             node,
             stopped,
@@ -158,8 +196,8 @@ impl Restoring {
         Configuration::of(vec![self.node.clone()])
     }
 
-    /// Finishes the current log by appending the last command and a configuration with this node as
-    /// the only member.
+    /// Finishes the current log by appending the commands for its included objects, the last command,
+    /// and a configuration with this node as the only member.
     fn end_log(&mut self) -> Result<(), RestoreError> {
         self.end_state()?;
         if let Some(archive) = self.archive.take() {
@@ -175,9 +213,13 @@ impl Restoring {
         };
         // A timestamp of 0 leaves the log time unchanged.
         let stamped = |command: Bytes| Envelope::write(LogTime(0), Kind::Command, &command);
-        let command = (self.last_command)(&log.name).map(stamped);
+        let objects = log.required_objects.iter().flatten();
+        let file_commands = objects.filter_map(|object| self.file_command?(&object.0.file));
+        let commands = file_commands
+            .chain((self.last_command)(&log.name))
+            .map(stamped);
         let members = Payload::Configuration(Arc::new(self.members()));
-        let payloads = command.map(Payload::Data).into_iter().chain([members]);
+        let payloads = commands.map(Payload::Data).chain([members]);
         let term = log.term.max(log.last.1);
         let entries = (log.last.0 + 1..)
             .zip(payloads)
@@ -185,7 +227,8 @@ impl Restoring {
                 id: LogId { term, index },
                 payload,
             });
-        Ok(self.stopped.append(&log.name, entries.collect())?)
+        let entries = entries.collect();
+        Ok(self.stopped.append(&log.name, entries)?)
     }
 
     fn end_state(&mut self) -> Result<(), RestoreError> {

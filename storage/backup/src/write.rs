@@ -1,15 +1,19 @@
 //! Writes a backup of a running node.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use diwan_archive::{Archive, ArchiveError, Record};
+use diwan_log::RequiredObject;
+use diwan_objects::{Bucket, Location};
 use diwan_raft::Payload;
-use diwan_runtime::{CopyError, LogCopy, NodeHandle, attachment_directory};
+use diwan_runtime::{AttachmentChecksum, CopyError, LogCopy, NodeHandle, attachment_directory};
 
 use crate::format::{Entry, Head, Log, PART_BYTES, Part, Total, Writer};
+use crate::objects::{ListedObject, ObjectStoreError};
 
 /// Maximum time to wait for a group to elect a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,6 +47,12 @@ pub(crate) enum WriteError {
          by deleting {0}"
     )]
     ArchiveIncomplete(PathBuf),
+    #[error("cannot include an object of the queue: {0}")]
+    ObjectStore(#[from] ObjectStoreError),
+    #[error("the object {0} is corrupt")]
+    CorruptObject(Location),
+    #[error("the queue has segments in object storage, but mq.tier is not set")]
+    NoObjectStore,
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -121,10 +131,18 @@ fn write_content(
     }
     for log in attached {
         let directory = attachment_directory(&log.group);
+        let mut written = BTreeSet::new();
         for name in log.attachment_names()? {
             if let Some(file) = log.open_attachment(&source.node, &name)? {
                 total.bytes += write_file(writer, format!("{directory}/{name}"), file)?;
+                written.insert(name);
             }
+        }
+
+        if source.head.is_self_contained {
+            let objects = log.required_objects.iter();
+            let objects: Vec<_> = objects.filter(|it| !written.contains(&it.file)).collect();
+            total.bytes += write_objects(writer, &source.head, &log.group, &objects)?;
         }
     }
     for (name, path) in &source.files {
@@ -137,6 +155,50 @@ fn write_content(
         total.files += 1;
     }
     Ok(total)
+}
+
+/// Downloads objects and writes them as the attachments that they replace. Returns their size.
+fn write_objects(
+    writer: &mut Writer<impl Write>,
+    head: &Head,
+    log: &str,
+    objects: &[&RequiredObject],
+) -> Result<u64, WriteError> {
+    if objects.is_empty() {
+        return Ok(0);
+    }
+
+    let url = head
+        .object_store
+        .as_ref()
+        .ok_or(WriteError::NoObjectStore)?;
+    let location: Location = url.parse().map_err(ObjectStoreError::Url)?;
+    let bucket = Bucket::open(location.join(log)).map_err(ObjectStoreError::Io)?;
+
+    let mut bytes = 0;
+    for object in objects {
+        let mut download = bucket
+            .download(&object.name)
+            .map_err(ObjectStoreError::Io)?;
+        let mut checksum = AttachmentChecksum::default();
+
+        writer.part(&Part::File(format!(
+            "{}/{}",
+            attachment_directory(log),
+            object.file
+        )))?;
+        bytes += pieces(&mut download, |data| {
+            checksum.update(&data);
+            writer.part(&Part::Data(data.into()))
+        })?;
+
+        if !checksum.is_intact() {
+            return Err(WriteError::CorruptObject(
+                bucket.location().join(&object.name),
+            ));
+        }
+    }
+    Ok(bytes)
 }
 
 /// Writes a file, and returns its size.
@@ -176,6 +238,13 @@ fn write_log(
         last: (log.last.index, log.last.term),
         has_archive,
         required_files: Some(log.required_files.iter().cloned().collect()),
+        required_objects: Some(
+            log.required_objects
+                .iter()
+                .cloned()
+                .map(ListedObject)
+                .collect(),
+        ),
     }))?;
     if let Some(mut state) = log.state.take() {
         total.bytes += pieces(&mut *state, |data| writer.part(&Part::State(data.into())))?;

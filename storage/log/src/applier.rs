@@ -311,6 +311,11 @@ impl Applier {
         self.machine.oldest_needed()
     }
 
+    /// See [`StateMachine::required_objects`].
+    pub fn required_objects(&self) -> Vec<crate::RequiredObject> {
+        self.machine.required_objects()
+    }
+
     /// See [`StateMachine::required_files`].
     pub fn required_files(&self, first_entry: u64) -> Vec<String> {
         self.machine.required_files(first_entry)

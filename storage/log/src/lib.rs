@@ -14,6 +14,7 @@ mod envelope_writer;
 mod external_log;
 mod files;
 mod placeholder;
+mod required_object;
 mod session;
 mod table;
 mod wall;
@@ -42,6 +43,7 @@ use bytes::Bytes;
 
 pub use clock::LogTime;
 pub use files::{file_head, next_file, write_file};
+pub use required_object::RequiredObject;
 pub use session::{Once, Sequences, SessionId};
 pub use table::Table;
 pub use wall::{WallClock, WallTime};
@@ -151,6 +153,11 @@ pub trait StateMachine: Send {
     /// that starts at the index `first_entry`. The node verifies and repairs these files.
     fn required_files(&self, first_entry: u64) -> Vec<String> {
         let _ = first_entry;
+        Vec::new()
+    }
+
+    /// Returns the objects in object storage that the state needs. Backups check or include them.
+    fn required_objects(&self) -> Vec<RequiredObject> {
         Vec::new()
     }
 

@@ -139,6 +139,30 @@ impl Bucket {
         self.run(name, self.store().get_range(&self.path(name)?, range))
     }
 
+    /// Like [`Bucket::read`], with a limit on the time of all attempts.
+    ///
+    /// # Errors
+    ///
+    /// See [`Bucket::read`]. After `timeout`, the error has the kind [`io::ErrorKind::TimedOut`].
+    pub fn read_within(
+        &self,
+        name: &str,
+        range: Range<u64>,
+        timeout: Duration,
+    ) -> io::Result<Bytes> {
+        let path = self.path(name)?;
+        let read = async {
+            let outcome = tokio::time::timeout(timeout, self.store().get_range(&path, range)).await;
+            outcome.ok().transpose()
+        };
+
+        self.run(name, read)?.ok_or_else(|| {
+            let object = self.0.location.join(name);
+            let message = format!("{object}: no response within {} s", timeout.as_secs());
+            io::Error::new(io::ErrorKind::TimedOut, message)
+        })
+    }
+
     /// Opens an object for sequential reading.
     ///
     /// # Errors
@@ -165,15 +189,39 @@ impl Bucket {
         }
     }
 
-    /// Returns the names of the objects in the directory `directory`, which must be small.
+    /// Lists the objects in `directory` and in its subdirectories, and holds one page of the
+    /// listing at a time. Most stores sort the objects by name.
     ///
-    /// # Errors
-    ///
-    /// The store is unavailable.
-    pub fn list(&self, directory: &str) -> io::Result<Vec<String>> {
-        let objects = self.store().list(Some(&self.path(directory)?));
-        let objects: Vec<_> = self.run(directory, objects.try_collect())?;
-        let names = objects.iter().filter_map(|it| it.location.filename());
-        Ok(names.map(|name| format!("{directory}/{name}")).collect())
+    /// An item is an error if the store is unavailable or the bucket does not exist.
+    pub fn list(&self, directory: &str) -> impl Iterator<Item = io::Result<ListedObject>> + use<> {
+        let bucket = self.clone();
+        let directory = directory.to_owned();
+        let mut pages = None;
+
+        let mut next_object = move || -> io::Result<Option<ListedObject>> {
+            let pages = match &mut pages {
+                Some(pages) => pages,
+                none => none.insert(bucket.store().list(Some(&bucket.path(&directory)?))),
+            };
+            let object = bucket.run(&directory, pages.try_next())?;
+
+            Ok(object.map(|object| {
+                let key: &str = object.location.as_ref();
+                let name = key.strip_prefix(&bucket.0.location.path).unwrap_or(key);
+                ListedObject {
+                    name: name.trim_start_matches('/').to_owned(),
+                    bytes: object.size,
+                }
+            }))
+        };
+        std::iter::from_fn(move || next_object().transpose())
     }
+}
+
+/// An entry of a [listing](Bucket::list).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedObject {
+    /// Name of the object, relative to the location of the [`Bucket`].
+    pub name: String,
+    pub bytes: u64,
 }

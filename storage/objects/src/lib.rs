@@ -9,6 +9,6 @@ mod location;
 mod stream;
 mod transport;
 
-pub use bucket::Bucket;
+pub use bucket::{Bucket, ListedObject};
 pub use location::{Location, LocationError};
 pub use stream::{Download, Upload};

@@ -11,7 +11,7 @@
 //! - A file appears under its name only when it is complete. Names that start with a dot are
 //!   ignored, so they can be used for unfinished files.
 //! - A name that starts with `.tiered-` is a local copy of data in object storage. If it is corrupt,
-//!   the scrub creates an empty file `NAME.corrupt`, and the state machine deletes both.
+//!   the scrub reports it, and the state machine deletes it.
 //! - Files of the same name are interchangeable between members. A file may be replaced only by a
 //!   smaller one that lacks nothing that the state still needs.
 
@@ -36,8 +36,6 @@ pub(crate) const DIRECTORY: &str = "attached";
 pub(crate) const LIST: &str = "diwan.attachments/";
 /// Prefix of the file name that requests an attachment. Its size, a slash and its name follow it.
 pub(crate) const FILE: &str = "diwan.attachment/";
-/// Extension of the file that marks a local copy as corrupt.
-pub(crate) const CORRUPT: &str = "corrupt";
 /// Maximum number of attachments in one page of the list.
 const PAGE_MAX: usize = 10_000;
 /// The error code with which releases without attachments reject a request for the list.
@@ -87,7 +85,6 @@ pub(crate) fn tiered_copies(group: &Path) -> Vec<PathBuf> {
     entries
         .filter(|entry| entry.file_name().to_string_lossy().starts_with(".tiered-"))
         .map(|entry| entry.path())
-        .filter(|path| path.extension() != Some(CORRUPT.as_ref()))
         .collect()
 }
 

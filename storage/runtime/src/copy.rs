@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use diwan_log::RequiredObject;
 use diwan_raft::{Entry, LogId};
 use diwan_replica::store;
 use diwan_wal::{GroupId, OsFile, Reader};
@@ -70,6 +71,8 @@ pub struct LogCopy {
     pub last: LogId,
     /// Names of the attachments that the state needs after the last entry.
     pub required_files: BTreeSet<String>,
+    /// The objects in object storage that the state needs after the last entry.
+    pub required_objects: Vec<RequiredObject>,
     directory: PathBuf,
     reader: Reader<OsFile>,
     id: GroupId,
@@ -231,6 +234,7 @@ impl Node {
             };
             let begin = raft.status().compacted.index;
             let required_files = hosted.required_files().into_iter().collect();
+            let required_objects = hosted.machine.required_objects();
             let snapshots = &mut hosted.snapshots;
             let offered = snapshots.offered().map(|meta| meta.last);
             // If the state refers to log entries, use the snapshot only if the log starts after it.
@@ -248,6 +252,7 @@ impl Node {
                 state,
                 last: applied.last,
                 required_files,
+                required_objects,
                 directory: hosted.snapshots.directory.clone(),
                 reader,
                 id: hosted.wal_id,

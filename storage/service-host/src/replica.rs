@@ -252,6 +252,10 @@ impl<S: Service> StateMachine for Replica<S> {
         self.state.lock().oldest_needed()
     }
 
+    fn required_objects(&self) -> Vec<diwan_log::RequiredObject> {
+        self.state.lock().required_objects()
+    }
+
     fn required_files(&self, first_entry: u64) -> Vec<String> {
         self.state.lock().required_files(first_entry)
     }

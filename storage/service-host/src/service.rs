@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_log::{LogTime, SnapshotWriter, WallTime};
+use diwan_log::{LogTime, RequiredObject, SnapshotWriter, WallTime};
 
 use crate::State;
 
@@ -74,6 +74,11 @@ pub trait Service: Sized + Send + 'static {
 
     /// Returns the files that the state needs. See [`diwan_log::StateMachine::required_files`].
     fn required_files(&self, _first_entry: u64) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// See [`diwan_log::StateMachine::required_objects`].
+    fn required_objects(&self) -> Vec<RequiredObject> {
         Vec::new()
     }
 

@@ -435,3 +435,22 @@ pub struct DelayedList {
     pub more: bool,
     pub total: Option<usize>,
 }
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct AdoptObjects {
+    /// Whether to also adopt the objects that this cluster does not need, and to delete them after
+    /// the grace period.
+    pub all: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct AdoptedObjects {
+    /// The number of objects that this request has adopted.
+    pub adopted: u64,
+    /// Whether the request must be repeated, because it has reached its time limit.
+    pub more: bool,
+}

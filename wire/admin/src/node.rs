@@ -63,6 +63,8 @@ pub struct AuditEntry {
 pub struct BackupQuery {
     /// With the value `true`, includes the node's traces.
     pub traces: String,
+    /// With the value `true`, includes the queue's segments that are in object storage.
+    pub self_contained: String,
 }
 
 /// The user who is logged in.

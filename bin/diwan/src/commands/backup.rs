@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use clap::Args;
 use diwan_admin::node::BackupQuery;
 use diwan_admin_client::{Address, Request};
-use diwan_backup::{BackupError, Head, RestoreOptions, Total};
+use diwan_backup::{BackupError, Head, ObjectCheck, RestoreOptions, Restored, Total};
 use diwan_node::machine_with_files;
 use diwan_objects::{Bucket, Location};
 use diwan_raft::PeerId;
@@ -25,12 +25,18 @@ use crate::options::admin_address;
 pub(super) struct Backup {
     /// File or s3://BUCKET/KEY to write, or to read with --verify; `-` is standard output or standard input
     file: PathBuf,
-    /// Read an existing backup and verify its checksums and that no file is missing
+    /// Read an existing backup and verify its checksums, and that no file or object is missing
     #[arg(long)]
     verify: bool,
     /// Include the traces that this node stores
     #[arg(long, conflicts_with = "verify")]
     traces: bool,
+    /// Include the queue's segments that are in `mq.tier`, so that the backup needs no bucket
+    #[arg(long, conflicts_with = "verify")]
+    self_contained: bool,
+    /// Location of the queue's objects; the default is the `mq.tier` of the node that was backed up
+    #[arg(long, value_name = "URL", requires = "verify")]
+    tier: Option<Location>,
     /// Admin API of the node: HOST, HOST:PORT or a URL
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8790")]
     #[arg(value_parser = admin_address)]
@@ -50,7 +56,11 @@ pub(super) struct Restore {
     /// Name of the restored node; the default is the name of the node that was backed up
     #[arg(long, value_name = "IP:PORT")]
     node: Option<PeerId>,
-    /// Restore even if segments of the queue are corrupt or missing; their messages are lost
+    /// Location of the queue's objects; the default is the `mq.tier` of the node that was backed up
+    #[arg(long, value_name = "URL")]
+    tier: Option<Location>,
+    /// Restore even if segments of the queue are corrupt or missing, or their object store cannot be
+    /// reached; the messages of missing segments are lost
     #[arg(long)]
     accept_loss: bool,
     /// Print the summary as JSON
@@ -65,20 +75,30 @@ impl Run for Backup {
         let file = self.file.display();
         if self.verify {
             let summary = diwan_backup::verify(open("Verifying", &self.file)?, machine_with_files)?;
-            let line = format!("OK: all checksums of {file} match.");
+            let (head, total) = &summary;
+            let count = object_count(total);
+            let line = match diwan_backup::check_objects(head, total, self.tier.as_ref())? {
+                ObjectCheck::NoObjects => format!("OK: all checksums of {file} match."),
+                ObjectCheck::Present(location) => format!(
+                    "OK: all checksums of {file} match, and its {count} objects are in {location}."
+                ),
+                ObjectCheck::UnknownLocation => {
+                    warn_about_unchecked_objects(total);
+                    format!("All checksums of {file} match, but its objects were not checked.")
+                }
+            };
             println!("{}", describe(&line, summary, self.json));
         } else if self.file == Path::new("-") {
             let summary = self.download(io::stdout())?;
-            eprintln!("{}", describe("Wrote the backup.", summary, self.json));
+            let line = describe_written("the backup", &summary.1);
+            eprintln!("{}", describe(&line, summary, self.json));
         } else {
             let summary = match object(&self.file)? {
                 Some(object) => self.upload(&object)?,
                 None => self.save()?,
             };
-            println!(
-                "{}",
-                describe(&format!("Wrote {file}."), summary, self.json)
-            );
+            let line = describe_written(&file.to_string(), &summary.1);
+            println!("{}", describe(&line, summary, self.json));
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -132,6 +152,7 @@ impl Backup {
         });
         let query = BackupQuery {
             traces: self.traces.to_string(),
+            self_contained: self.self_contained.to_string(),
         };
         let request = Request::new(diwan_http::Method::GET, "/backup", &[]).query(&query);
         let bar = progress::bytes("Backing up", None);
@@ -150,7 +171,15 @@ impl Backup {
             return Err(error.into());
         }
         received?;
-        Ok(verified.map_err(|error| format!("{error}; see the node's log for the cause"))?)
+        let (head, total) =
+            verified.map_err(|error| format!("{error}; see the node's log for the cause"))?;
+
+        if self.self_contained && !total.objects.is_empty() {
+            return Err(
+                "the node's release cannot write a self-contained backup; upgrade it".into(),
+            );
+        }
+        Ok((head, total))
     }
 }
 
@@ -161,15 +190,26 @@ impl Run for Restore {
         let options = RestoreOptions {
             node: self.node.as_ref(),
             last_command: diwan_node::after_restore,
+            file_command: diwan_node::after_restored_file,
+            object_store: self.tier.as_ref(),
             machines: machine_with_files,
             accepts_loss: self.accept_loss,
         };
-        let (node, head, total) =
-            diwan_backup::restore(open("Restoring", &self.file)?, &self.data, options)?;
+        let Restored {
+            node,
+            head,
+            total,
+            objects,
+        } = diwan_backup::restore(open("Restoring", &self.file)?, &self.data, options)?;
 
         for defect in &total.defects {
             eprintln!("warning: {defect}");
         }
+        if objects == Some(ObjectCheck::UnknownLocation) {
+            warn_about_unchecked_objects(&total);
+        }
+
+        let objects_note = describe_ownership(&head, &total);
         let settings_note = if head.settings.is_empty() {
             "This backup has no settings. Use the old settings file, or the default retention may delete data."
         } else {
@@ -177,11 +217,50 @@ impl Run for Restore {
         };
         let data = self.data.display();
         let line = format!(
-            "Restored {node} as the only member of a new cluster.\n{settings_note}\nStart it with \
+            "Restored {node} as the only member of a new cluster.\n{settings_note}\n{objects_note}Start it with \
              `diwan server --data {data}`, and add --host IP to serve clients on other hosts."
         );
         println!("{}", describe(&line, (head, total), self.json));
         Ok(ExitCode::SUCCESS)
+    }
+}
+
+fn object_count(total: &Total) -> usize {
+    total.objects.values().map(BTreeMap::len).sum()
+}
+
+fn warn_about_unchecked_objects(total: &Total) {
+    eprintln!(
+        "warning: the backup needs {} objects but does not name their location, so they were not \
+         checked. Check them with `diwan backup --verify FILE --tier URL`",
+        object_count(total)
+    );
+}
+
+fn describe_written(name: &str, total: &Total) -> String {
+    match object_count(total) {
+        0 => format!("Wrote {name}."),
+        count => format!(
+            "Wrote {name}. It needs {count} objects in mq.tier, which --verify checks and \
+             --self-contained would include."
+        ),
+    }
+}
+
+/// Returns the lines that explain which objects a restored cluster depends on.
+fn describe_ownership(head: &Head, total: &Total) -> String {
+    match object_count(total) {
+        0 if head.object_store.is_some() => {
+            "The data directory has all messages, and needs no object of the original cluster.\n"
+                .to_owned()
+        }
+        0 => String::new(),
+        count => format!(
+            "The queue needs {count} objects in mq.tier. The new cluster reads them, but never deletes \
+             or overwrites them.\nThe original cluster still owns them, and deletes them \
+             mq.tier_grace_hours after its last use.\nIf that cluster no longer exists, run `diwan mq \
+             tier adopt` after the start.\n"
+        ),
     }
 }
 
@@ -232,7 +311,7 @@ fn describe(result: &str, (head, total): (Head, Total), is_json: bool) -> String
             "node": head.node, "started_ms": head.began_ms, "bytes": total.bytes,
             "log_entries": total.entries, "archived_records": total.ended,
             "trace_files": total.files, "logs": logs, "missing_roles": missing,
-            "settings": settings,
+            "settings": settings, "required_objects": object_count(&total),
         });
         return format!("{summary:#}");
     }

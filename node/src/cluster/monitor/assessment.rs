@@ -4,11 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use diwan_role::Availability;
+use diwan_role::{Availability, Epoch};
 use serde::{Deserialize, Serialize};
 
 use super::report::{HealthReport, LogHealth};
-use crate::cluster::epoch::Epoch;
 
 /// Time without a leader or without progress after which a node sends its clients away. It is
 /// longer than a failover on slow disks.

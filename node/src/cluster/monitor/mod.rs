@@ -18,14 +18,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use diwan_metrics::Readings;
-use diwan_role::Availability;
+use diwan_role::{Availability, Epoch};
 use diwan_runtime::NodeHandle;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
 use super::PROBE_TIMEOUT;
-use super::epoch::Epoch;
 use crate::settings::shared::{SharedSettings, describe_differences};
 pub(crate) use assessment::STALLED_AFTER;
 use assessment::{Assessment, Peers};

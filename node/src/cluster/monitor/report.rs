@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use diwan_raft::PeerId;
-use diwan_role::Availability;
+use diwan_role::{Availability, Epoch};
 use diwan_runtime::GroupMetrics;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::epoch::Epoch;
 use crate::settings::shared::SharedSettings;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -4,6 +4,7 @@ mod dead_letters;
 mod groups;
 mod messages;
 mod search;
+mod tier;
 
 use axum::{Json, Router};
 use diwan_admin::mq::{
@@ -54,6 +55,7 @@ impl Messages {
             .route("/mq/v1/delayed", api.get(messages::delayed))
             .route("/mq/v1/messages", api.get(search::search))
             .route("/mq/v1/messages/{id}", api.get(messages::show))
+            .route("/mq/v1/tier/adopt", api.post(tier::adopt))
             .route("/mq/v1/transactions", api.get(messages::transactions))
     }
 }

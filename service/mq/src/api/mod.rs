@@ -67,6 +67,7 @@ pub use delay::{DelayLevels, DelayLevelsError};
 pub use federation::Federation;
 pub(crate) use filter::fuzz_filter;
 pub use lag::Lag;
+pub(crate) use storage::TIER_GRACE_HOURS_DEFAULT;
 pub use storage::Usage;
 
 /// Maximum time that a change waits for a leader. It is shorter than the clients' 3 s timeout.
@@ -138,6 +139,8 @@ pub struct Settings {
     pub segment_bytes: u64,
     /// Size of the newest tiered segments that also stay on the local disk, in bytes.
     pub tier_local_bytes: u64,
+    /// This node's `mq.tier_grace_hours`.
+    pub tier_grace_hours: u64,
     /// Schedule of transaction checks.
     pub checks: Checks,
     /// Access keys and their permissions. If there are none, authentication is disabled.
@@ -207,6 +210,8 @@ struct Inner {
     cache: Cache<u64, deliver::Entry>,
     readers: readers::Readers,
     usage: storage::SharedUsage,
+    /// Starts the next review of the objects in the tier early.
+    review_requested: tokio::sync::Notify,
     statistics: statistics::Statistics,
     filters: filter::FilterCounters,
     is_short_of_room: AtomicBool,
@@ -267,6 +272,7 @@ impl Messages {
             cache: Cache::new(deliver::CACHE_BYTES),
             readers: readers::Readers::default(),
             usage: Mutex::default(),
+            review_requested: tokio::sync::Notify::new(),
             statistics: statistics::Statistics::default(),
             filters: filter::FilterCounters::default(),
             is_short_of_room: AtomicBool::new(false),
@@ -287,6 +293,7 @@ impl Messages {
         tokio::spawn(messages.clone().watch_room());
         tokio::spawn(messages.clone().keep_sealing());
         tokio::spawn(messages.clone().keep_collecting());
+        tokio::spawn(messages.clone().keep_reviewing_tier());
         tokio::spawn(check::run(messages.clone(), to_check));
         messages
     }

@@ -3,8 +3,15 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::Semaphore;
+
+/// Maximum time that a read waits for its turn at the object store. Without this limit, the queue
+/// behind an unresponsive store would grow with the number of consumers.
+const STORE_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Maximum time that a scan waits for its turn. Scans may also read the object store.
+const SCAN_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Separate limits, so that slow scans or an unresponsive object store do not delay local reads.
 pub(super) struct Readers {
@@ -17,17 +24,28 @@ impl Default for Readers {
     fn default() -> Self {
         Self {
             disk: Limit::new(8),
-            store: Limit::new(16),
-            scans: Limit::new(2),
+            store: Limit::new(16).with_wait_max(STORE_WAIT_MAX),
+            scans: Limit::new(2).with_wait_max(SCAN_WAIT_MAX),
         }
     }
 }
 
-pub(super) struct Limit(Arc<Semaphore>);
+pub(super) struct Limit {
+    turns: Arc<Semaphore>,
+    wait_max: Option<Duration>,
+}
 
 impl Limit {
     fn new(concurrent_max: usize) -> Self {
-        Self(Arc::new(Semaphore::new(concurrent_max)))
+        Self {
+            turns: Arc::new(Semaphore::new(concurrent_max)),
+            wait_max: None,
+        }
+    }
+
+    fn with_wait_max(mut self, wait_max: Duration) -> Self {
+        self.wait_max = Some(wait_max);
+        self
     }
 
     /// Waits for its turn, and then runs `read` on a thread that may block.
@@ -35,8 +53,16 @@ impl Limit {
         &self,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        let permit = self.0.clone().acquire_owned().await;
+        let turn = self.turns.clone().acquire_owned();
+        let permit = match self.wait_max {
+            Some(wait_max) => tokio::time::timeout(wait_max, turn).await.map_err(|_| {
+                let message = "too many reads are waiting for stored messages; retry later";
+                io::Error::new(io::ErrorKind::TimedOut, message)
+            })?,
+            None => turn.await,
+        };
         let permit = permit.map_err(io::Error::other)?;
+
         let task = tokio::task::spawn_blocking(move || {
             // The read continues if its caller is cancelled, so the task holds the permit itself.
             let _permit = permit;

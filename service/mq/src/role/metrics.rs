@@ -151,7 +151,31 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
         (
             "diwan_mq_tier_failing",
             "1 if this node's last attempt to upload, check or delete a segment in mq.tier failed, otherwise 0",
-            u64::from(logs.iter().any(|log| log.disk_usage().is_tier_failing)),
+            u64::from(
+                logs.iter()
+                    .map(Messages::disk_usage)
+                    .any(|usage| usage.is_tier_failing || usage.is_review_failing),
+            ),
+        ),
+        (
+            "diwan_mq_tier_inherited_objects",
+            "Objects that this cluster needs and another cluster owns, as seen by the leader",
+            sum(&|log| log.disk_usage().objects.inherited),
+        ),
+        (
+            "diwan_mq_tier_endangered_objects",
+            "Inherited objects whose deletion their owner has scheduled, as seen by the leader",
+            sum(&|log| log.disk_usage().objects.endangered),
+        ),
+        (
+            "diwan_mq_tier_missing_objects",
+            "Objects that this cluster needs and that are missing or have the wrong size, as seen by the leader",
+            sum(&|log| log.disk_usage().objects.missing),
+        ),
+        (
+            "diwan_mq_tier_released_bytes",
+            "Size of the objects that stay in mq.tier only for the grace period, in bytes, as seen by the leader",
+            sum(&|log| log.disk_usage().objects.released_bytes),
         ),
         (
             "diwan_mq_disk_full",

@@ -22,7 +22,9 @@ use diwan_role::{
 };
 use diwan_service_host::{Options, Service as _};
 
-use crate::api::{DelayLevels, Federation, Messages, PortPolicies, Settings, Users};
+use crate::api::{
+    DelayLevels, Federation, Messages, PortPolicies, Settings, TIER_GRACE_HOURS_DEFAULT, Users,
+};
 use crate::segment::Tier;
 use crate::state::{Addresses, Broker, Checks, Command};
 
@@ -34,6 +36,7 @@ const ROUTES: &str = "\
 GET  /mq/v1/topics                list topics, if this node runs the queue; /{topic}; PUT, DELETE; /{topic}/messages; POST sends a message
 GET  /mq/v1/groups                list consumer groups; /{group} with its lag; /dead; POST /reset, /dead/resend, /dead/drop
 GET  /mq/v1/messages/{id}         show a message and its delivery state; /mq/v1/transactions?stuck=true
+POST /mq/v1/tier/adopt            take ownership of the objects in mq.tier after a restore
 ";
 
 /// Descriptor of the message queue role, for the node's table of roles.
@@ -55,6 +58,7 @@ pub static ROLE: RoleDescriptor = RoleDescriptor {
         "keep_unread",
         "disk_percent",
         "tier",
+        "tier_grace_hours",
         "login",
         "users_file",
         "cluster",
@@ -127,6 +131,9 @@ role_section! { mq: Config {
     tier: Option<String> = None,
     /// size in MiB of the newest tiered segments that also stay on the local disk
     tier_local_mb: u64 = 512,
+    /// time in hours for which an object stays in the tier after its last message was deleted, so
+    /// that earlier backups can still be restored
+    tier_grace_hours: u64 = TIER_GRACE_HOURS_DEFAULT,
     /// delete messages older than keep_hours even if a consumer group has not consumed them
     drop_unconsumed: bool = false,
     /// keep expired messages that no group reads, including dead letters
@@ -161,6 +168,12 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     within("mq.logs", table.logs.into(), 1, GROUPS.len() as u64)?;
     within("mq.retry_brokers", table.retry_brokers.into(), 0, 8)?;
     within("mq.keep_hours", table.keep_hours, 1, 24 * 36_500)?;
+    within(
+        "mq.tier_grace_hours",
+        table.tier_grace_hours,
+        0,
+        24 * 36_500,
+    )?;
     within("mq.disk_percent", table.disk_percent, 1, 100)?;
     let checks = [
         (
@@ -318,6 +331,7 @@ impl Queue {
             reserve_bytes: table.reserve_mb.saturating_mul(1 << 20),
             segment_bytes: node.segment_bytes.into(),
             tier_local_bytes: table.tier_local_mb.saturating_mul(1 << 20),
+            tier_grace_hours: table.tier_grace_hours,
             checks: Checks {
                 first_ms: table.transaction_check_after_ms,
                 every_ms: table.transaction_check_every_ms,

@@ -14,6 +14,7 @@ use super::error::SegmentError;
 use super::format::{
     CHECKSUM_BYTES, Directory, FOOTER_BYTES, KeyRow, PAGE_ROWS, Placement, Row, Table, directory_of,
 };
+use super::streams::Streams;
 use super::tier::Tier;
 use crate::state::{Position, Record, RunRecords};
 
@@ -28,8 +29,33 @@ pub enum Access {
     Blocking,
 }
 
-/// Verified chunks by the ID of their open file and their byte offset.
-pub(super) type Chunks = Arc<Cache<(u64, u64), Bytes>>;
+pub(super) const BLOCK_CACHE_BYTES: usize = 32 << 20;
+const PAGE_CACHE_BYTES: usize = 16 << 20;
+/// Approximate memory use of a cache entry without its chunk.
+const CACHE_ENTRY_BYTES: usize = 128;
+/// Size of the first read of an object. It usually covers the footer and the directory.
+const TAIL_BYTES: u64 = 32 << 10;
+
+/// The byte offset and the size of a chunk, without its checksum.
+pub(super) type Extent = (u64, u32);
+
+/// The verified chunks of all open files, by the ID of their file and their byte offset.
+pub(super) struct Chunks {
+    blocks: Cache<(u64, u64), Bytes>,
+    /// Index pages have their own cache, because a replay would evict them before their last use.
+    pages: Cache<(u64, u64), Bytes>,
+    pub(super) streams: Streams,
+}
+
+impl Default for Chunks {
+    fn default() -> Self {
+        Self {
+            blocks: Cache::new(BLOCK_CACHE_BYTES),
+            pages: Cache::new(PAGE_CACHE_BYTES),
+            streams: Streams::default(),
+        }
+    }
+}
 
 pub(super) enum Source {
     Local(File),
@@ -62,7 +88,7 @@ pub(super) struct SegmentFile {
     id: u64,
     source: Source,
     bytes: u64,
-    chunks: Chunks,
+    pub(super) chunks: Arc<Chunks>,
     pub(super) directory: Directory,
 }
 
@@ -71,7 +97,7 @@ impl SegmentFile {
         name: String,
         source: Source,
         bytes: u64,
-        chunks: Chunks,
+        chunks: Arc<Chunks>,
     ) -> Result<Self, SegmentError> {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         let mut file = Self {
@@ -84,9 +110,17 @@ impl SegmentFile {
                 ..Directory::default()
             },
         };
-        let footer = file.read(bytes.saturating_sub(FOOTER_BYTES)..bytes)?;
-        let extent = directory_of(bytes, &footer).ok_or_else(|| file.corrupt("invalid footer"))?;
-        let directory = serde_json::from_slice::<Directory>(&file.read_chunk(extent)?);
+
+        let tail_start = bytes.saturating_sub(TAIL_BYTES);
+        let tail = file.read(tail_start..bytes)?;
+        let footer = &tail[tail.len().saturating_sub(FOOTER_BYTES as usize)..];
+        let extent = directory_of(bytes, footer).ok_or_else(|| file.corrupt("invalid footer"))?;
+        let directory = match extent.0.checked_sub(tail_start) {
+            Some(start) => file.verify(&tail.slice(start as usize..), extent)?,
+            None => file.read_chunk(extent)?,
+        };
+
+        let directory = serde_json::from_slice::<Directory>(&directory);
         let directory = directory.map_err(|_| file.corrupt("invalid directory"))?;
         if directory.name != file.directory.name {
             return Err(file.corrupt("it has the content of another segment"));
@@ -108,34 +142,59 @@ impl SegmentFile {
         SegmentError::Corrupt(self.directory.name.clone(), why)
     }
 
-    fn read(&self, range: Range<u64>) -> Result<Bytes, SegmentError> {
+    pub(super) fn read(&self, range: Range<u64>) -> Result<Bytes, SegmentError> {
         let read = self.source.read(range);
         read.map_err(|error| SegmentError::from_io(&self.directory.name, error))
     }
 
-    fn read_chunk(&self, (at, bytes): (u64, u32)) -> Result<Bytes, SegmentError> {
+    /// Returns the bytes of the file that a chunk and its checksum occupy.
+    pub(super) fn range_of(&self, (at, bytes): Extent) -> Result<Range<u64>, SegmentError> {
         let end = at.saturating_add(u64::from(bytes) + CHECKSUM_BYTES);
         if end > self.bytes {
             return Err(self.corrupt("it is truncated"));
         }
-        let mut chunk = self.read(at..end)?;
-        let checksum = chunk.split_off(bytes as usize);
-        if checksum[..] != crc32c::crc32c(&chunk).to_le_bytes() {
+        Ok(at..end)
+    }
+
+    /// Returns the chunk at the start of `data`, which must also contain the chunk's checksum.
+    pub(super) fn verify(&self, data: &Bytes, (_, bytes): Extent) -> Result<Bytes, SegmentError> {
+        let chunk = data.slice(..bytes as usize);
+        if !data[chunk.len()..].starts_with(&crc32c::crc32c(&chunk).to_le_bytes()) {
             return Err(self.corrupt("a checksum does not match"));
         }
         Ok(chunk)
     }
 
-    fn chunk(&self, extent: Option<(u64, u32)>, access: Access) -> Result<Bytes, SegmentError> {
+    fn read_chunk(&self, extent: Extent) -> Result<Bytes, SegmentError> {
+        self.verify(&self.read(self.range_of(extent)?)?, extent)
+    }
+
+    fn cache_of(&self, (at, _): Extent) -> &Cache<(u64, u64), Bytes> {
+        if at < self.directory.records.at {
+            &self.chunks.blocks
+        } else {
+            &self.chunks.pages
+        }
+    }
+
+    pub(super) fn cached(&self, extent: Extent) -> Option<Bytes> {
+        self.cache_of(extent).get(&(self.id, extent.0))
+    }
+
+    pub(super) fn add_to_cache(&self, extent: Extent, chunk: Bytes) {
+        let bytes = chunk.len() + CACHE_ENTRY_BYTES;
+        self.cache_of(extent).add((self.id, extent.0), chunk, bytes);
+    }
+
+    fn chunk(&self, extent: Option<Extent>, access: Access) -> Result<Bytes, SegmentError> {
         let extent = extent.ok_or_else(|| self.corrupt("invalid index"))?;
-        match self.chunks.get(&(self.id, extent.0)) {
+        match self.cached(extent) {
             Some(chunk) => Ok(chunk),
             None if access == Access::Cached => Err(SegmentError::NotCached),
             None if access == Access::Local && !self.is_local() => Err(SegmentError::NotCached),
             None => {
                 let chunk = self.read_chunk(extent)?;
-                let key = (self.id, extent.0);
-                self.chunks.add(key, chunk.clone(), chunk.len() + 128);
+                self.add_to_cache(extent, chunk.clone());
                 Ok(chunk)
             }
         }
@@ -241,10 +300,18 @@ impl SegmentFile {
         Ok(found.first().copied())
     }
 
-    /// Returns the block that contains a message.
+    /// Returns the block that contains a message. For a consumer that reads an object sequentially,
+    /// it also fetches the next blocks of the message's queue.
     pub(super) fn block(&self, of: &Placement, access: Access) -> Result<Bytes, SegmentError> {
-        let extent = self.directory.blocks.get(of.block as usize);
-        self.chunk(extent.copied(), access)
+        let extent = self.directory.blocks.get(of.block as usize).copied();
+        let needs_request = access == Access::Blocking
+            && !self.is_local()
+            && extent.is_some_and(|extent| self.cached(extent).is_none());
+        if needs_request {
+            self.prefetch(of)?;
+        }
+
+        self.chunk(extent, access)
     }
 
     /// Returns the newest `count` messages that have a key or a unique ID with this checksum.

@@ -39,6 +39,10 @@ pub(super) struct Directory {
     pub(super) records: Table,
     pub(super) placements: Table,
     pub(super) keys: Table,
+    /// The restored or recovered cluster that has uploaded this file. It gives the object a
+    /// checksum, and therefore a name, that no other cluster uses for this segment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) uploader: Option<String>,
 }
 
 /// The part of the offset index that belongs to one queue.

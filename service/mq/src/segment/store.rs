@@ -1,4 +1,4 @@
-//! The segment files of one node: writing, rewriting, uploading and deleting them.
+//! The segment files of one node: writing, rewriting and deleting them.
 //!
 //! The directory is copied to new members and into backups, except for names that start with a dot.
 //! Unfinished files and the local copies of tiered segments have such names.
@@ -6,27 +6,21 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter};
-use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use super::cache::Cache;
 use super::error::{ErrorCounts, SegmentError};
 use super::file::{Access, Chunks, SegmentFile, Source};
-use super::format::{CHECKSUM_BYTES, NONE};
+use super::format::NONE;
 use super::paced::Paced;
 use super::tier::Tier;
 use super::write::{LogEntry, Selection, Writer};
-use crate::state::{
-    Broker, Object, Position, Retained, RunRecords, Segment, message_parts, part_at,
-};
+use crate::state::{Broker, Position, Retained, RunRecords, Segment, message_parts, part_at};
 
-const CHUNK_CACHE_BYTES: usize = 32 << 20;
 const FILE_CACHE_BYTES: usize = 8 << 20;
 /// The minimum size that an open file is accounted with. It limits the number of file descriptors.
 const FILE_BYTES_MIN: usize = FILE_CACHE_BYTES / 64;
-/// Size of the reads that verify an upload.
-const VERIFY_BYTES: u64 = 8 << 20;
 const TIERED_PREFIX: &str = ".tiered-";
 pub(super) const EXTENSION: &str = ".seg";
 
@@ -35,7 +29,7 @@ pub struct Store {
     directory: PathBuf,
     tier: Option<Arc<dyn Tier>>,
     files: Cache<(u64, u64), Arc<SegmentFile>>,
-    chunks: Chunks,
+    chunks: Arc<Chunks>,
     /// Locked for writing while a file is replaced or deleted. Otherwise a concurrent lookup could
     /// put the old file into the cache, where it would keep its disk space.
     names: RwLock<()>,
@@ -44,11 +38,6 @@ pub struct Store {
 
 fn key_of(segment: &Segment) -> (u64, u64) {
     (segment.last, segment.sealed_ms)
-}
-
-/// Members may upload different files of a segment, so the name includes the checksum.
-fn object_name(segment: &Segment, object: Object) -> String {
-    format!("{}/{:08x}{EXTENSION}", segment.name(), object.checksum)
 }
 
 fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
@@ -65,7 +54,7 @@ impl Store {
             directory,
             tier,
             files: Cache::new(FILE_CACHE_BYTES),
-            chunks: Arc::new(Cache::new(CHUNK_CACHE_BYTES)),
+            chunks: Arc::default(),
             names: RwLock::default(),
             errors: ErrorCounts::default(),
         }
@@ -81,7 +70,7 @@ impl Store {
         &self.errors
     }
 
-    fn tier(&self) -> io::Result<&Arc<dyn Tier>> {
+    pub(super) fn tier(&self) -> io::Result<&Arc<dyn Tier>> {
         let unset = || io::Error::other("it is in object storage, but mq.tier is not set");
         self.tier.as_ref().ok_or_else(unset)
     }
@@ -96,14 +85,14 @@ impl Store {
         self.path("", segment).exists()
     }
 
-    /// Returns whether the scrub has found the local copy of a tiered segment to be corrupt.
-    pub fn has_corrupt_copy(&self, segment: &Segment) -> bool {
-        self.corruption_marker(segment).exists()
+    /// Returns the path of the local copy of a tiered segment.
+    pub fn copy_path(&self, segment: &Segment) -> PathBuf {
+        self.path(TIERED_PREFIX, segment)
     }
 
-    fn corruption_marker(&self, segment: &Segment) -> PathBuf {
-        self.path(TIERED_PREFIX, segment)
-            .with_added_extension("corrupt")
+    /// Opens the file of a segment that is not marked as tiered.
+    pub(super) fn open_file(&self, segment: &Segment) -> io::Result<File> {
+        File::open(self.path("", segment))
     }
 
     /// Runs a lookup in a segment. If the local copy of a tiered segment is corrupt, it is deleted,
@@ -160,7 +149,7 @@ impl Store {
             (Err(_), Some(object)) => {
                 drop(names);
                 let tier = self.tier().map_err(failed)?.clone();
-                let source = Source::Tiered(tier, object_name(segment, object));
+                let source = Source::Tiered(tier, segment.object_name(object));
                 (source, object.bytes, None)
             }
         };
@@ -280,41 +269,11 @@ impl Store {
         Ok(true)
     }
 
-    /// Uploads the file of a segment, reads the object back and verifies its checksum.
-    ///
-    /// # Errors
-    ///
-    /// The store is unavailable, or the file or the object is corrupt.
-    pub fn upload(&self, segment: &Segment) -> Result<Object, SegmentError> {
-        let upload = || {
-            let (tier, mut file) = (self.tier()?, File::open(self.path("", segment))?);
-            let (bytes, mut stored) = (file.metadata()?.len(), [0; CHECKSUM_BYTES as usize]);
-            file.read_exact_at(&mut stored, bytes.saturating_sub(CHECKSUM_BYTES))?;
-            let checksum = u32::from_le_bytes(stored);
-            let name = object_name(segment, Object { bytes, checksum });
-            // The store reports a missing bucket like a missing object.
-            tier.write(&name, &mut file).map_err(io::Error::other)?;
-            let mut found = 0;
-            for start in (0..bytes).step_by(VERIFY_BYTES as usize) {
-                let part = tier.read(&name, start..bytes.min(start + VERIFY_BYTES))?;
-                found = crc32c::crc32c_append(found, &part);
-            }
-            let is_intact = found == crc32c::crc32c_append(checksum, &stored);
-            Ok((is_intact && tier.size(&name)? == bytes).then_some(Object { bytes, checksum }))
-        };
-        let name = segment.name();
-        let object = upload().map_err(|error| SegmentError::from_io(&name, error))?;
-        object.ok_or(SegmentError::Corrupt(
-            name,
-            "the uploaded object fails its checksum",
-        ))
-    }
-
     /// Checks that this node can reach the object of a segment. Its `mq.tier` may differ from the
     /// setting of the node that has uploaded it.
     fn check_object(&self, segment: &Segment) -> io::Result<()> {
         let object = segment.object.ok_or(io::ErrorKind::NotFound)?;
-        if self.tier()?.size(&object_name(segment, object))? == object.bytes {
+        if self.tier()?.size(&segment.object_name(object))? == object.bytes {
             Ok(())
         } else {
             Err(io::Error::other("its object has the wrong size"))
@@ -339,22 +298,9 @@ impl Store {
     /// This node cannot reach the object, or the disk has failed.
     pub fn delete_copy(&self, segment: &Segment) -> io::Result<()> {
         self.check_object(segment)?;
-        self.delete_files(segment)
-    }
 
-    fn delete_files(&self, segment: &Segment) -> io::Result<()> {
         let delete = |prefix| ignore_missing(fs::remove_file(self.path(prefix, segment)));
-        self.change(key_of(segment), || delete("").and(delete(TIERED_PREFIX)))?;
-        ignore_missing(fs::remove_file(self.corruption_marker(segment)))
-    }
-
-    /// Deletes all objects of a segment, including those of interrupted uploads.
-    ///
-    /// # Errors
-    ///
-    /// The store is unavailable or not configured.
-    pub fn delete_objects(&self, segment: &Segment) -> io::Result<()> {
-        self.tier()?.delete_all(&segment.name())
+        self.change(key_of(segment), || delete("").and(delete(TIERED_PREFIX)))
     }
 
     /// Deletes the files of the segments that `state` has forgotten. Returns the size of the file of

@@ -2,9 +2,15 @@
 
 use std::io::{self, Read};
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_objects::Bucket;
+use diwan_objects::{Bucket, ListedObject};
+
+/// Time within which a small read must succeed, including its retries.
+const READ_TIMEOUT_MIN: Duration = Duration::from_secs(5);
+/// The transfer rate for which a large read gets additional time.
+const READ_BYTES_PER_S_MIN: u64 = 256 << 10;
 
 /// Object storage. All methods block. An error has the kind [`io::ErrorKind::NotFound`] if the
 /// object does not exist, and any other kind if the store is unavailable.
@@ -19,8 +25,11 @@ pub trait Tier: Send + Sync {
     /// Creates or replaces an object. After an error, the object may still exist.
     fn write(&self, object: &str, content: &mut dyn Read) -> io::Result<()>;
 
-    /// Deletes all objects whose names consist of `directory`, a slash and a file name.
-    fn delete_all(&self, directory: &str) -> io::Result<()>;
+    /// Deletes an object, if it exists.
+    fn delete(&self, object: &str) -> io::Result<()>;
+
+    /// Lists the objects in `directory` and below it. The empty name lists all objects.
+    fn list(&self, directory: &str) -> Box<dyn Iterator<Item = io::Result<ListedObject>>>;
 }
 
 impl Tier for Bucket {
@@ -29,7 +38,9 @@ impl Tier for Bucket {
     }
 
     fn read(&self, object: &str, range: Range<u64>) -> io::Result<Bytes> {
-        Self::read(self, object, range)
+        let transfer_s = range.end.saturating_sub(range.start) / READ_BYTES_PER_S_MIN;
+        let timeout = READ_TIMEOUT_MIN + Duration::from_secs(transfer_s);
+        self.read_within(object, range, timeout)
     }
 
     fn write(&self, object: &str, content: &mut dyn Read) -> io::Result<()> {
@@ -38,8 +49,11 @@ impl Tier for Bucket {
         upload.finish()
     }
 
-    fn delete_all(&self, directory: &str) -> io::Result<()> {
-        let objects = self.list(directory)?;
-        objects.iter().try_for_each(|object| self.delete(object))
+    fn delete(&self, object: &str) -> io::Result<()> {
+        Self::delete(self, object)
+    }
+
+    fn list(&self, directory: &str) -> Box<dyn Iterator<Item = io::Result<ListedObject>>> {
+        Box::new(Self::list(self, directory))
     }
 }

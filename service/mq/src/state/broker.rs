@@ -626,6 +626,12 @@ impl Service for Broker {
             .collect()
     }
 
+    fn required_objects(&self) -> Vec<diwan_log::RequiredObject> {
+        self.segments()
+            .filter_map(super::Segment::required_object)
+            .collect()
+    }
+
     fn tick() -> Command {
         Command::Tick
     }

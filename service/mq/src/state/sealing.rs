@@ -4,24 +4,22 @@
 //!    with one [`Run`]. The records stay in memory as an [`Unwritten`] segment.
 //! 2. Each node writes its own file of the segment and calls [`Broker::mark_written`]. Only then
 //!    does it delete the entries.
-//! 3. [`Command::Tiered`] records that a verified copy is in object storage.
+//! 3. [`Command::Tiered`] records that a verified copy is in object storage. The restore of a
+//!    self-contained backup reverses this step.
 //! 4. [`Command::Forget`] removes a segment that holds no retained message.
 //!
 //! Nodes drop messages from their files without coordination. This is safe because a sealed message
 //! that nothing refers to never gets a reference again.
-//!
-//! [`Command::Seal`]: super::Command::Seal
-//! [`Command::Tiered`]: super::Command::Tiered
-//! [`Command::Forget`]: super::Command::Forget
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use diwan_log::RequiredObject;
 use serde::{Deserialize, Serialize};
 
 use super::broker::Broker;
-use super::command::{CommandResult, Load};
+use super::command::{Command, CommandResult, Load};
 use super::position::{Name, Position, Target};
 use super::queue::Record;
 use super::run::Run;
@@ -50,6 +48,30 @@ impl Segment {
     pub fn file_name(&self) -> String {
         format!("{}.seg", self.name())
     }
+
+    /// Returns the name of an object of this segment. Members and clusters may upload different
+    /// files of a segment, so the name includes the checksum.
+    pub fn object_name(&self, object: Object) -> String {
+        format!("{}/{:08x}.seg", self.name(), object.checksum)
+    }
+
+    pub(super) fn required_object(&self) -> Option<RequiredObject> {
+        self.object.map(|object| RequiredObject {
+            name: self.object_name(object),
+            bytes: object.bytes,
+            file: self.file_name(),
+        })
+    }
+
+    /// Returns the command after which a tiered segment is stored in its file again, or `None` if
+    /// `file_name` is not that of a segment. Only a restore may append this command to the log.
+    pub fn return_to_disk(file_name: &str) -> Option<Command> {
+        let (number, _) = file_name.split_once('-')?;
+        Some(Command::Tiered {
+            segment: number.parse().ok()?,
+            object: Object::NONE,
+        })
+    }
 }
 
 /// A verified copy of a segment in object storage.
@@ -58,6 +80,14 @@ pub struct Object {
     pub bytes: u64,
     /// CRC-32C of the object without its last four bytes, which repeat this value.
     pub checksum: u32,
+}
+
+impl Object {
+    /// The value with which [`Command::Tiered`] removes a segment's object. No real object is empty.
+    const NONE: Self = Self {
+        bytes: 0,
+        checksum: 0,
+    };
 }
 
 /// The index records of one [`Run`].
@@ -278,8 +308,15 @@ impl Broker {
     }
 
     pub(super) fn tiered(&mut self, number: u64, object: Object) -> CommandResult {
-        // After a change of leader, two nodes may have uploaded the segment. The first copy stays.
-        if let Some(segment) = self.segments.get_mut(&number) {
+        let Some(segment) = self.segments.get_mut(&number) else {
+            return CommandResult::Done;
+        };
+
+        if object == Object::NONE {
+            segment.object = None;
+        } else {
+            // After a change of leader, two nodes may have uploaded the segment. The first copy
+            // stays.
             segment.object.get_or_insert(object);
             self.unwritten.remove(&number);
         }

@@ -12,6 +12,8 @@ use crate::handle::NodeHandle;
 pub enum DamageKind {
     /// A file that the state of a log refers to, such as a segment of the queue.
     Attachment,
+    /// A local copy of data in object storage.
+    TieredCopy,
     /// A snapshot of a log.
     Snapshot,
     /// A file of a write-ahead log, which several logs share.
@@ -38,7 +40,10 @@ pub struct Damage {
 impl Damage {
     /// Returns whether the file holds replicated data, so that this node is not a complete copy.
     pub fn is_replicated(&self) -> bool {
-        !matches!(self.kind, DamageKind::Archive | DamageKind::Telemetry)
+        !matches!(
+            self.kind,
+            DamageKind::Archive | DamageKind::Telemetry | DamageKind::TieredCopy
+        )
     }
 
     /// Returns whether the file may hold replicated data of `log`.
@@ -53,6 +58,9 @@ impl fmt::Display for Damage {
             DamageKind::Attachment => {
                 "No member has supplied a good copy yet. Start the members that are down, or copy \
                  the file from a restored backup"
+            }
+            DamageKind::TieredCopy => {
+                "The node deletes this local copy once it can reach the object in mq.tier"
             }
             DamageKind::Snapshot => {
                 "The node replaces it once the log has a leader and the disk has free space. Do \
@@ -132,7 +140,8 @@ impl DamageList {
         self.lock().files.remove(file);
     }
 
-    pub(crate) fn get(&self, file: &Path) -> Option<Damage> {
+    /// Returns the damage of a file, if it is listed.
+    pub fn get(&self, file: &Path) -> Option<Damage> {
         self.lock().files.get(file).cloned()
     }
 

@@ -16,7 +16,7 @@ use rustix::fs::{Advice, fadvise};
 use tokio::sync::oneshot;
 
 use super::checksum::{problem_of, read_chunks, verify_attachment};
-use super::damage::{DamageKind, DamageList};
+use super::damage::{Damage, DamageKind, DamageList};
 use super::wal_check::wal_damage;
 use crate::handle::NodeHandle;
 use crate::node::Node;
@@ -225,6 +225,8 @@ impl NodeHandle {
             if damage.kind == DamageKind::Attachment {
                 let name = damage.file.file_name().unwrap_or_default();
                 self.inspect_attachment(&damage.owner, &name.to_string_lossy());
+            } else if damage.kind == DamageKind::TieredCopy && !damage.file.exists() {
+                self.damage.mark_repaired(&damage.file);
             } else if damage.kind == DamageKind::Snapshot {
                 drop(self.spawn_for(&damage.owner, |node, place| async move {
                     node.with_group(place, |hosted| {
@@ -317,9 +319,12 @@ impl NodeHandle {
                 && let Some(problem) = problem_of(&error)
                 && path.exists()
             {
-                tracing::warn!(file = %path.display(), problem, "a local copy is damaged; its object will be used");
-                // After a failure, the next pass marks the file.
-                let _ = File::create(path.with_added_extension(attachments::CORRUPT));
+                self.damage.report(&Damage {
+                    owner: group.name.clone(),
+                    file: path,
+                    kind: DamageKind::TieredCopy,
+                    problem,
+                });
             }
         }
     }

@@ -282,6 +282,12 @@ pub(super) fn mq(api: &mut Api) {
     )
     .returns::<Message>();
     api.add(
+        "POST /mq/v1/tier/adopt",
+        "Take ownership of the objects in the tier",
+    )
+    .body::<crate::mq::AdoptObjects>()
+    .returns::<crate::mq::AdoptedObjects>();
+    api.add(
         "GET /mq/v1/transactions",
         "List messages whose transaction is undecided",
     )

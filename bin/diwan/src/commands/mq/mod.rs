@@ -2,6 +2,7 @@
 
 mod groups;
 mod messages;
+mod tier;
 mod topics;
 
 use std::process::ExitCode;
@@ -53,6 +54,9 @@ enum Command {
     /// Manage the access keys that apply when `mq.login` is on
     #[command(subcommand, alias = "keys")]
     Key(Key),
+    /// Manage the objects in `mq.tier`
+    #[command(subcommand)]
+    Tier(tier::Tier),
     // Released spellings.
     #[command(hide = true)]
     Topics(Filter),
@@ -83,6 +87,7 @@ impl Run for Mq {
             Command::Transaction(Transaction::List(list)) | Command::Transactions(list) => {
                 list.run(api)
             }
+            Command::Tier(command) => command.run(api),
             Command::Key(command) => command.run(&self.node),
         }?;
         Ok(ExitCode::SUCCESS)

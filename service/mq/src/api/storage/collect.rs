@@ -34,6 +34,9 @@ struct Memory {
     last_pass: Option<(Inputs, Instant)>,
     /// Time of the last failure of the object store.
     tier_failed: Option<Instant>,
+    /// Whether the node has caught up with the leader since its start. Before that, a segment may
+    /// seem tiered although a restore has returned it to the disk, so its file must stay.
+    has_caught_up: bool,
 }
 
 /// One pass over the segments.
@@ -61,6 +64,10 @@ impl Messages {
 
     /// Runs one pass, and returns the pause before the next.
     async fn collect(&self, memory: &mut Memory) -> io::Result<Duration> {
+        if self.0.store.has_tier() && !memory.has_caught_up {
+            memory.has_caught_up = self.read().await;
+        }
+
         let state = Arc::new(self.frozen());
         let inputs = (
             state.newest(),
@@ -102,7 +109,7 @@ impl Messages {
         let is_tier_due = memory
             .tier_failed
             .is_none_or(|at| at.elapsed() >= RETRY_INTERVAL);
-        if self.0.store.has_tier() && is_tier_due {
+        if self.0.store.has_tier() && memory.has_caught_up && is_tier_due {
             let tiered = pass.use_tier().await;
             self.usage().is_tier_failing = tiered.is_err();
             memory.tier_failed = tiered.is_err().then(Instant::now);
@@ -198,7 +205,7 @@ impl Pass {
         self.release_copies()
             .await
             .and(self.upload().await)
-            .and(self.delete_objects().await)
+            .and(self.release_objects().await)
     }
 
     /// Keeps the newest tiered segments on the disk up to `mq.tier_local_mb`, and deletes the rest.
@@ -215,8 +222,12 @@ impl Pass {
             };
             let is_kept = bytes <= budget;
             budget = budget.saturating_sub(bytes);
+            let is_corrupt = messages
+                .0
+                .log
+                .is_damaged(&messages.0.store.copy_path(segment));
             let release = self.in_store(segment, move |store, segment| {
-                if !is_kept || store.has_corrupt_copy(segment) {
+                if !is_kept || is_corrupt {
                     store.delete_copy(segment)
                 } else if store.has(segment) {
                     store.keep_as_copy(segment)
@@ -238,10 +249,12 @@ impl Pass {
             if !self.messages.is_leader() || Instant::now() >= self.deadline {
                 break;
             }
-            match self
-                .in_store(segment, |store, segment| Ok(store.upload(segment)))
-                .await?
-            {
+
+            let epoch = self.messages.epoch().await?;
+            let upload = self.in_store(segment, move |store, segment| {
+                Ok(store.upload(segment, &epoch))
+            });
+            match upload.await? {
                 Ok(object) => {
                     self.submit(Command::Tiered {
                         segment: segment.last,
@@ -262,14 +275,25 @@ impl Pass {
         result
     }
 
-    /// Deletes the objects before their segments are forgotten, so that a crash leaves none behind.
-    async fn delete_objects(&self) -> io::Result<()> {
-        let mut deleted = Vec::new();
-        for segment in self.unneeded() {
-            self.in_store(segment, Store::delete_objects).await?;
-            deleted.push(segment.last);
+    /// Schedules the deletion of the objects before their segments are forgotten, so that a crash
+    /// leaves none behind.
+    async fn release_objects(&self) -> io::Result<()> {
+        let messages = &self.messages;
+        let grace_ms = messages.tier_grace_ms();
+
+        let mut released = Vec::new();
+        for &segment in self.unneeded() {
+            let inventory = messages.inventory().await?;
+            let due_ms = messages.now_ms().saturating_add(grace_ms);
+            blocking(move || inventory.release(&segment, due_ms)).await?;
+            released.push(segment.last);
         }
-        self.forget(deleted).await;
+
+        let is_deletion_due = grace_ms == 0 && !released.is_empty();
+        self.forget(released).await;
+        if is_deletion_due {
+            messages.0.review_requested.notify_one();
+        }
         Ok(())
     }
 }

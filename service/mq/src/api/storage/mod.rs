@@ -2,6 +2,7 @@
 
 mod collect;
 mod plan;
+mod review;
 mod seal;
 
 use std::io;
@@ -11,7 +12,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Messages;
-use crate::segment::ErrorCounts;
+use crate::segment::{ErrorCounts, Findings};
+
+pub(crate) use review::TIER_GRACE_HOURS_DEFAULT;
 
 /// The interval at which a failed step is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -29,8 +32,12 @@ pub struct Usage {
     pub tiered_bytes: u64,
     /// Whether this node's last attempt to write a segment file has failed.
     pub is_sealing_failing: bool,
-    /// Whether this node's last attempt to upload, check or delete an object has failed.
+    /// Whether this node's last attempt to upload, check or release an object has failed.
     pub is_tier_failing: bool,
+    /// Whether this node's last review of the objects has failed.
+    pub is_review_failing: bool,
+    /// The result of the last review of the objects. It is empty unless this node is the leader.
+    pub objects: Findings,
 }
 
 pub(super) type SharedUsage = Mutex<Usage>;

@@ -9,18 +9,18 @@ const SEPARATOR: char = '~';
 
 /// The epoch of a node's data. Epochs with the same origin are ordered from oldest to newest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Epoch {
+pub struct Epoch {
     /// The suffix that a restore has given the cluster, or an empty string.
     origin: String,
     /// The number of forced recoveries.
-    pub(crate) number: u64,
+    pub number: u64,
     /// Of two recoveries that did not know about each other, the later one wins.
     started_ms: u64,
     random: u64,
 }
 
 impl Epoch {
-    pub(crate) fn from_suffix(suffix: &str) -> Self {
+    pub fn from_suffix(suffix: &str) -> Self {
         let mut parts = suffix.split(SEPARATOR);
         let origin = parts.next().unwrap_or_default().to_owned();
         let mut next_number = || parts.next().and_then(|part| part.parse().ok()).unwrap_or(0);
@@ -33,13 +33,14 @@ impl Epoch {
         }
     }
 
-    pub(crate) fn to_suffix(&self) -> String {
+    pub fn to_suffix(&self) -> String {
         let numbers = [self.number, self.started_ms, self.random];
         let numbers = numbers.map(|number| format!("{SEPARATOR}{number}"));
         self.origin.clone() + &numbers.concat()
     }
 
-    pub(crate) fn next(&self, started_ms: u64, random: u64) -> Self {
+    #[must_use]
+    pub fn next(&self, started_ms: u64, random: u64) -> Self {
         Self {
             origin: self.origin.clone(),
             number: self.number + 1,
@@ -48,8 +49,13 @@ impl Epoch {
         }
     }
 
+    /// Returns whether the cluster was created from a backup.
+    pub fn is_restored(&self) -> bool {
+        !self.origin.is_empty()
+    }
+
     /// Returns whether this epoch replaces `other`. A restored copy never replaces its source.
-    pub(crate) fn supersedes(&self, other: &Self) -> bool {
+    pub fn supersedes(&self, other: &Self) -> bool {
         self.origin == other.origin && self > other
     }
 }

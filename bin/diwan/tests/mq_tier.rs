@@ -1,0 +1,330 @@
+//! Backups, restored copies and outages of a queue whose segments are in object storage.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::thread;
+
+use diwan_rocketmq::Message;
+use diwan_rocketmq::codes::{request, response};
+use diwan_testkit::{
+    Node, NodeBuilder, S3Health, S3Server, decode_output, eventually, eventually_value, free_host,
+};
+use tempfile::TempDir;
+
+use crate::mq::{pop, pull};
+use crate::mq_groups::with;
+use crate::mq_segments::{assert_has, connect, files, send, start_queue_only, wait_for_metric};
+use crate::support::{diwan, node_builder};
+
+/// Number of messages that fill two segments. The last ones stay in the log.
+const MESSAGES: u8 = 72;
+const GRACE_HOURS: &str = "DIWAN__MQ__TIER_GRACE_HOURS";
+
+/// An object store, and the directory for the nodes and the backup of one test.
+struct Site {
+    root: TempDir,
+    store: S3Server,
+    backup: String,
+}
+
+impl Site {
+    fn new() -> Self {
+        let root = tempfile::tempdir().unwrap();
+        Self {
+            backup: root.path().join("backup").display().to_string(),
+            store: S3Server::start(),
+            root,
+        }
+    }
+
+    /// Describes a node that keeps no local copy of a tiered segment.
+    fn tiered(&self) -> NodeBuilder {
+        let builder = node_builder()
+            .env("DIWAN__MQ__TIER", self.store.url("queue"))
+            .env("DIWAN__MQ__TIER_LOCAL_MB", 0);
+        let credentials = S3Server::CREDENTIALS.into_iter();
+        credentials.fold(builder, |builder, (name, value)| builder.env(name, value))
+    }
+
+    /// Starts a node, and waits until its two segments are in the store.
+    fn start_filled(&self, builder: NodeBuilder) -> Node {
+        let node = start_queue_only(builder, self.root.path(), &free_host());
+        node.wait_for_upgrade();
+        send(&node, 0..MESSAGES.into());
+
+        wait_for_metric(&node, "diwan_mq_tiered_bytes", |it| {
+            it > f64::from(30 << 20)
+        });
+        eventually("the files to be released", || {
+            let paths = files(&node);
+            paths
+                .iter()
+                .all(|path| path.to_str().unwrap().contains(".tiered-"))
+        });
+        node
+    }
+
+    /// Restores the backup for a new host. Returns the host, the exit code and the output.
+    fn restore(&self, options: &[&str]) -> (String, i32, String) {
+        let host = free_host();
+        let name = format!("{host}:8701");
+        let data = self.root.path().join(&host).display().to_string();
+
+        let arguments = ["restore", &self.backup, "--node", &name, "--data", &data];
+        let (code, output) = run(&[&arguments, options].concat());
+        (host, code, output)
+    }
+
+    fn start_copy(&self, builder: NodeBuilder) -> Node {
+        let (host, code, output) = self.restore(&[]);
+        assert_eq!(code, 0, "{output}");
+
+        let copy = start_queue_only(builder, self.root.path(), &host);
+        copy.wait_for_ready();
+        copy
+    }
+
+    fn verify(&self, options: &[&str]) -> (i32, String) {
+        run(&[&["backup", "--verify", &self.backup], options].concat())
+    }
+
+    /// Returns the size of each object and record, by its key.
+    fn sizes(&self) -> BTreeMap<String, usize> {
+        let state = self.store.state();
+        state
+            .objects
+            .iter()
+            .map(|(key, content)| (key.clone(), content.len()))
+            .collect()
+    }
+}
+
+fn run(arguments: &[&str]) -> (i32, String) {
+    let output = diwan().envs(S3Server::CREDENTIALS).args(arguments).output();
+    let (code, stdout, stderr) = decode_output(output.unwrap());
+    (code, stdout + &stderr)
+}
+
+#[track_caller]
+fn assert_outcome((code, output): (i32, String), expected_code: i32, expected_text: &str) {
+    assert!(
+        code == expected_code && output.contains(expected_text),
+        "{code}: {output}"
+    );
+}
+
+fn delete_topic(node: &Node) {
+    node.wait_for_ok("DELETE /mq/v1/topics/orders", "");
+    wait_for_metric(node, "diwan_mq_tiered_bytes", |bytes| bytes == 0.0);
+}
+
+#[test]
+fn a_restored_copy_deletes_only_its_own_objects_until_it_adopts_the_others() {
+    let site = Site::new();
+    let live = site.start_filled(site.tiered());
+    live.cli_ok(&["backup", &site.backup]);
+    let live_objects = site.sizes();
+    let (_, code, output) = site.restore(&[]);
+    assert_outcome((code, output), 0, "diwan mq tier adopt");
+
+    let copy = site.start_copy(site.tiered().env(GRACE_HOURS, 0));
+    assert_has(&copy, MESSAGES);
+    wait_for_metric(&copy, "diwan_mq_tier_inherited_objects", |it| it == 2.0);
+    send(&copy, MESSAGES.into()..110);
+    wait_for_metric(&copy, "diwan_mq_tiered_bytes", |it| {
+        it > f64::from(45 << 20)
+    });
+    assert_has(&copy, 110);
+
+    delete_topic(&copy);
+    eventually_value(|| site.sizes(), |sizes| *sizes == live_objects);
+    assert_has(&live, MESSAGES);
+
+    drop(live);
+    assert_eq!(
+        copy.cli_ok(&["mq", "tier", "adopt"]),
+        "Adopted 0 objects.\n"
+    );
+    assert_eq!(
+        copy.cli_ok(&["mq", "tier", "adopt", "--all"]),
+        "Adopted 2 objects.\n"
+    );
+    eventually_value(|| site.sizes(), BTreeMap::is_empty);
+}
+
+#[test]
+fn a_backup_can_be_restored_after_its_topic_was_deleted() {
+    let site = Site::new();
+    let mut live = site.start_filled(site.tiered());
+    live.cli_ok(&["backup", &site.backup]);
+    delete_topic(&live);
+
+    live.restart();
+    wait_for_metric(&live, "diwan_mq_tier_released_bytes", |it| {
+        it > f64::from(30 << 20)
+    });
+    assert_outcome(site.verify(&[]), 0, "its 2 objects are in s3://diwan/queue");
+
+    let copy = site.start_copy(site.tiered());
+    assert_has(&copy, MESSAGES);
+    wait_for_metric(&copy, "diwan_mq_tier_endangered_objects", |it| it == 2.0);
+
+    assert_eq!(
+        copy.cli_ok(&["mq", "tier", "adopt"]),
+        "Adopted 2 objects.\n"
+    );
+    wait_for_metric(&copy, "diwan_mq_tier_inherited_objects", |it| it == 0.0);
+}
+
+#[test]
+fn missing_objects_and_an_unreachable_store_fail_a_verification_and_a_restore() {
+    let site = Site::new();
+    site.start_filled(site.tiered())
+        .cli_ok(&["backup", &site.backup]);
+    let assert_both_fail = |options: &[&str], expected: &str| {
+        assert_outcome(site.verify(options), 1, expected);
+        let (_, code, output) = site.restore(options);
+        assert_outcome((code, output), 1, expected);
+    };
+
+    assert_both_fail(
+        &["--tier", &site.store.url("other")],
+        "s3://diwan/other/mq/",
+    );
+    site.store.state().health = S3Health::Failing;
+    assert_both_fail(&[], "cannot check the objects");
+    site.store.state().health = S3Health::Serving;
+
+    let keys: Vec<String> = site.sizes().into_keys().collect();
+    site.store.state().objects.remove(&keys[0]);
+    site.store
+        .state()
+        .objects
+        .insert(keys[1].clone(), vec![0; 7]);
+    assert_both_fail(&[], &format!("{} is missing", keys[0]));
+    assert_both_fail(&[], &format!("{} has 7 bytes", keys[1]));
+
+    let (host, code, output) = site.restore(&["--accept-loss"]);
+    assert_outcome((code, output), 0, &format!("{} is missing", keys[0]));
+    let copy = start_queue_only(site.tiered(), site.root.path(), &host);
+    wait_for_metric(&copy, "diwan_mq_tier_missing_objects", |it| it == 2.0);
+}
+
+#[test]
+fn a_self_contained_backup_needs_no_bucket() {
+    let site = Site::new();
+    let live = site.start_filled(site.tiered());
+    let back_up = || live.cli(&["backup", "--self-contained", &site.backup]);
+    assert_eq!(back_up().0, 0);
+
+    // A copy that uses the bucket uploads its own objects.
+    let live_objects = site.sizes();
+    let tiered_copy = site.start_copy(site.tiered());
+    eventually_value(|| files(&tiered_copy), Vec::is_empty);
+    for key in live_objects.keys() {
+        site.store.state().objects.remove(key);
+    }
+    assert_has(&tiered_copy, MESSAGES);
+
+    let (code, _, error) = back_up();
+    assert_outcome((code, error), 1, "cannot include an object");
+
+    site.store.state().health = S3Health::Failing;
+    assert_outcome(site.verify(&[]), 0, "OK");
+    let copy = site.start_copy(node_builder());
+    assert_has(&copy, MESSAGES);
+
+    copy.wait_for_ok("DELETE /mq/v1/topics/orders", "");
+    eventually_value(|| files(&copy), Vec::is_empty);
+}
+
+#[test]
+fn pull_and_pop_consumers_read_ahead() {
+    let site = Site::new();
+    let mut node = site.start_filled(site.tiered());
+    // Each message is a block of its own, so reading block by block takes 64 requests.
+    let assert_few_reads = || {
+        let reads = std::mem::take(&mut site.store.state().reads);
+        assert!((1..=36).contains(&reads), "{reads} requests");
+    };
+
+    site.store.state().reads = 0;
+    assert_has(&node, MESSAGES);
+    assert_few_reads();
+
+    node.restart();
+    node.wait_for_ready();
+    let mut client = connect(&node);
+    let from_first = with(&pop("600000"), &[("queueId", "0")]);
+    for number in 0..MESSAGES {
+        let (_, body) = client.ask(request::POP_MESSAGE, &from_first, b"");
+        assert_eq!(
+            Message::read(&body).unwrap().0.queue_offset,
+            i64::from(number)
+        );
+    }
+    assert_few_reads();
+}
+
+#[test]
+fn reads_from_a_hung_store_fail_and_do_not_block_local_reads() {
+    const CONSUMERS: usize = 200;
+    const CONCURRENT_READS_MAX: usize = 16;
+
+    let site = Site::new();
+    let node = site.start_filled(site.tiered());
+    wait_for_metric(&node, "diwan_mq_segment_bytes", |bytes| bytes == 0.0);
+    site.store.state().health = S3Health::Hung;
+
+    let consumers = (0..CONSUMERS).map(|_| {
+        let mut client = connect(&node);
+        thread::spawn(move || {
+            client
+                .ask(request::PULL_MESSAGE, &pull("0", "0"), b"")
+                .0
+                .code
+        })
+    });
+    let consumers: Vec<_> = consumers.collect();
+    eventually_value(
+        || site.store.state().ignored_requests,
+        |count| *count >= CONCURRENT_READS_MAX,
+    );
+
+    let newest = (MESSAGES - 1).to_string();
+    let (local, _) = connect(&node).ask(request::PULL_MESSAGE, &pull(&newest, "0"), b"");
+    assert_eq!(local.code, response::SUCCESS);
+
+    for consumer in consumers {
+        assert_eq!(consumer.join().unwrap(), response::SYSTEM_ERROR);
+    }
+    let requests = site.store.state().ignored_requests;
+    assert!(
+        requests < CONSUMERS,
+        "each consumer waited for its own timeout"
+    );
+
+    site.store.state().health = S3Health::Serving;
+    assert_has(&node, MESSAGES);
+}
+
+#[test]
+fn a_corrupt_local_copy_is_reported_until_the_object_can_replace_it() {
+    let site = Site::new();
+    let builder = site
+        .tiered()
+        .env("DIWAN__MQ__TIER_LOCAL_MB", 512)
+        .env("DIWAN__STORAGE__SCRUB_INTERVAL_S", 1);
+    let node = site.start_filled(builder);
+    site.store.state().health = S3Health::Failing;
+
+    let copy = &files(&node)[0];
+    fs::write(copy, "corrupt").unwrap();
+    wait_for_metric(&node, "diwan_storage_damaged_files", |it| it == 1.0);
+    node.wait_for_text("GET /cluster", copy.file_name().unwrap().to_str().unwrap());
+
+    site.store.state().health = S3Health::Serving;
+    wait_for_metric(&node, "diwan_storage_damaged_files", |it| it == 0.0);
+    assert!(!copy.exists());
+    assert_has(&node, MESSAGES);
+}

@@ -1,0 +1,28 @@
+//! The admin route that transfers the ownership of the objects in the tier.
+
+use axum::Json;
+use diwan_admin::mq::{AdoptObjects, AdoptedObjects};
+use diwan_admin::server::{Call, Reply};
+use diwan_admin::{ApiError, ErrorCode};
+
+use crate::api::Messages;
+
+pub(super) async fn adopt(messages: Messages, call: Call) -> Reply<AdoptedObjects> {
+    let request: AdoptObjects = call.json_or_default()?;
+    if !messages.0.store.has_tier() {
+        return Err(ApiError::new(ErrorCode::Conflict, "mq.tier is not set"));
+    }
+
+    let mut response = AdoptedObjects::default();
+    for log in messages.all() {
+        let adoption = log.adopt_objects(request.all).await;
+        let adoption = adoption.map_err(|error| ApiError::new(ErrorCode::Unavailable, error))?;
+
+        response.adopted += adoption.adopted;
+        if adoption.has_more {
+            response.more = true;
+            break;
+        }
+    }
+    Ok(Json(response))
+}

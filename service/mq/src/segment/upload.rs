@@ -1,0 +1,161 @@
+//! Uploads the file of a segment to object storage.
+
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _};
+use std::os::unix::fs::FileExt as _;
+
+use diwan_role::Epoch;
+
+use super::error::SegmentError;
+use super::format::{CHECKSUM_BYTES, Directory, FOOTER_BYTES, MAGIC, directory_of};
+use super::ownership::{ObjectId, StoredObject, cluster_name};
+use super::store::Store;
+use super::tier::Tier;
+use crate::state::{Object, Segment};
+
+/// Size of the reads that verify an upload.
+const VERIFY_BYTES: u64 = 8 << 20;
+/// Size of the reads that verify a local file.
+const BUFFER_BYTES: u64 = 256 << 10;
+
+/// The content of an object: the first `file_bytes` of a file, and then `tail`.
+struct Content {
+    file: File,
+    file_bytes: u64,
+    tail: Vec<u8>,
+    /// The value of the content's last four bytes.
+    checksum: u32,
+}
+
+impl Content {
+    fn unchanged(file: File) -> io::Result<Self> {
+        let file_bytes = file.metadata()?.len();
+        let mut checksum = [0; CHECKSUM_BYTES as usize];
+        file.read_exact_at(&mut checksum, file_bytes.saturating_sub(CHECKSUM_BYTES))?;
+
+        Ok(Self {
+            file,
+            file_bytes,
+            tail: Vec::new(),
+            checksum: u32::from_le_bytes(checksum),
+        })
+    }
+
+    /// Adds the name of the uploader to the file's directory. Returns `None` if the file is corrupt,
+    /// which the new checksum would hide.
+    fn with_uploader(mut file: File, uploader: String) -> io::Result<Option<Self>> {
+        let bytes = file.metadata()?.len();
+        let mut footer = [0; FOOTER_BYTES as usize];
+        file.read_exact_at(&mut footer, bytes.saturating_sub(FOOTER_BYTES))?;
+        let Some((directory_start, directory_bytes)) = directory_of(bytes, &footer) else {
+            return Ok(None);
+        };
+
+        let mut body_checksum = 0;
+        let mut buffer = Vec::new();
+        for start in (0..directory_start).step_by(BUFFER_BYTES as usize) {
+            buffer.resize(BUFFER_BYTES.min(directory_start - start) as usize, 0);
+            file.read_exact(&mut buffer)?;
+            body_checksum = crc32c::crc32c_append(body_checksum, &buffer);
+        }
+
+        let mut old_tail = Vec::new();
+        file.read_to_end(&mut old_tail)?;
+        file.rewind()?;
+        if !is_intact(crc32c::crc32c_append(body_checksum, &old_tail)) {
+            return Ok(None);
+        }
+
+        let mut directory: Directory =
+            serde_json::from_slice(&old_tail[..directory_bytes as usize])?;
+        directory.uploader = Some(uploader);
+        let mut tail = serde_json::to_vec(&directory)?;
+        let directory_bytes = u32::try_from(tail.len()).map_err(io::Error::other)?;
+        tail.extend(crc32c::crc32c(&tail).to_le_bytes());
+        tail.extend(directory_bytes.to_le_bytes());
+        tail.extend(MAGIC);
+        let checksum = crc32c::crc32c_append(body_checksum, &tail);
+        tail.extend(checksum.to_le_bytes());
+
+        Ok(Some(Self {
+            file,
+            file_bytes: directory_start,
+            tail,
+            checksum,
+        }))
+    }
+
+    fn object(&self) -> Object {
+        Object {
+            bytes: self.file_bytes + self.tail.len() as u64,
+            checksum: self.checksum,
+        }
+    }
+}
+
+/// Returns whether `checksum` is that of bytes that end with their own checksum.
+fn is_intact(checksum: u32) -> bool {
+    checksum == crc32c::crc32c(&0_u32.to_le_bytes())
+}
+
+fn is_stored_intact(tier: &dyn Tier, name: &str, bytes: u64) -> io::Result<bool> {
+    let mut checksum = 0;
+    for start in (0..bytes).step_by(VERIFY_BYTES as usize) {
+        let part = tier.read(name, start..bytes.min(start + VERIFY_BYTES))?;
+        checksum = crc32c::crc32c_append(checksum, &part);
+    }
+    Ok(is_intact(checksum) && tier.size(name)? == bytes)
+}
+
+impl Store {
+    /// Uploads the file of a segment as an object that `cluster` owns, reads the object back and
+    /// verifies its checksum.
+    ///
+    /// # Errors
+    ///
+    /// The store is unavailable, or the file or the object is corrupt.
+    pub fn upload(&self, segment: &Segment, cluster: &Epoch) -> Result<Object, SegmentError> {
+        match self.upload_if_intact(segment, cluster) {
+            Ok(Some(object)) => Ok(object),
+            Ok(None) => Err(SegmentError::Corrupt(
+                segment.name(),
+                "the file or the uploaded object fails its checksum",
+            )),
+            Err(error) => Err(SegmentError::from_io(&segment.name(), error)),
+        }
+    }
+
+    fn upload_if_intact(&self, segment: &Segment, cluster: &Epoch) -> io::Result<Option<Object>> {
+        let tier = &**self.tier()?;
+        let file = self.open_file(segment)?;
+
+        // The cluster from which this one was restored or recovered may upload the same file.
+        let content = if *cluster == Epoch::default() {
+            Some(Content::unchanged(file)?)
+        } else {
+            Content::with_uploader(file, cluster_name(cluster))?
+        };
+        let Some(content) = content else {
+            return Ok(None);
+        };
+
+        let object = content.object();
+        let name = segment.object_name(object);
+        let mut stored = StoredObject::new(ObjectId {
+            segment: segment.name(),
+            checksum: object.checksum,
+        });
+        let mut bytes = content
+            .file
+            .take(content.file_bytes)
+            .chain(&content.tail[..]);
+
+        // The record comes first, because an object without one belongs to the original cluster.
+        // The store reports a missing bucket like a missing object, so the error's kind is dropped.
+        stored
+            .claim(tier, cluster)
+            .and_then(|()| tier.write(&name, &mut bytes))
+            .map_err(io::Error::other)?;
+        Ok(is_stored_intact(tier, &name, object.bytes)?.then_some(object))
+    }
+}
