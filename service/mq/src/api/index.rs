@@ -32,7 +32,13 @@ impl Messages {
             move || lookup(&store, access)
         };
         let result = match readers.disk.run(with(Access::Local)).await? {
-            Err(SegmentError::NotCached) => readers.store.run(with(Access::Blocking)).await?,
+            Err(SegmentError::NotCached) => {
+                let read = readers
+                    .tier_outage
+                    .read(&readers.store, with(Access::Blocking));
+                let result = read.await;
+                result.inspect_err(|_| self.0.store.errors().add_timeout())?
+            }
             result => result,
         };
 

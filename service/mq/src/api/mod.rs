@@ -35,6 +35,7 @@ mod statistics;
 mod storage;
 mod system_topics;
 mod take;
+mod tier_outage;
 mod transactions;
 mod waiters;
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
+use super::tier_outage::TierOutage;
+
 /// Maximum time that a read waits for its turn at the object store. Without this limit, the queue
 /// behind an unresponsive store would grow with the number of consumers.
 const STORE_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -18,6 +20,7 @@ pub(super) struct Readers {
     pub(super) disk: Limit,
     pub(super) store: Limit,
     pub(super) scans: Limit,
+    pub(super) tier_outage: TierOutage,
 }
 
 impl Default for Readers {
@@ -26,6 +29,7 @@ impl Default for Readers {
             disk: Limit::new(8),
             store: Limit::new(16).with_wait_max(STORE_WAIT_MAX),
             scans: Limit::new(2).with_wait_max(SCAN_WAIT_MAX),
+            tier_outage: TierOutage::default(),
         }
     }
 }

@@ -62,6 +62,11 @@ impl ErrorCounts {
         self.0[kind].fetch_add(1, Relaxed);
     }
 
+    /// Counts a read whose caller has stopped waiting as `unavailable`.
+    pub fn add_timeout(&self) {
+        self.0[2].fetch_add(1, Relaxed);
+    }
+
     /// Returns the name and the count of each kind.
     pub fn all(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let counts = self.0.iter().map(|count| count.load(Relaxed));

@@ -305,7 +305,14 @@ async fn read(
             break;
         }
         let message = messages.message(&pull.topic, pull.queue, offset, place);
-        match message.await? {
+        let message = message.await;
+        if message.is_err() && count > 0 {
+            // The consumer receives the readable messages now, and the error with its next pull.
+            next = offset;
+            break;
+        }
+
+        match message? {
             Some(message) if messages.matches_sql(&pull.filter, &pull.group, &message) => {
                 count += 1;
                 body_bytes += message.message.body.len();
