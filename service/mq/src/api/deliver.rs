@@ -265,8 +265,7 @@ impl Messages {
         }
 
         // A half message enters either its own topic or that of the undecided ones.
-        let was_half = message.sys_flag & sys_flag::TRANSACTION == sys_flag::PREPARED;
-        for topic in std::iter::once(topic).chain(was_half.then(|| UNDECIDED_TOPIC.into())) {
+        for topic in [topic, UNDECIDED_TOPIC.into()] {
             let lookup = self.look_up(move |reader| reader.find(Some(&topic), place));
             if let Some(found) = lookup.await? {
                 return self

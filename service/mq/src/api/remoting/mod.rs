@@ -126,6 +126,7 @@ async fn carry_out_rare(peer: &Peer, request: &Request) -> Outcome {
         code::INVOKE_BROKER_TO_RESET_OFFSET => offsets::reset(messages, request).await,
         code::CONSUMER_SEND_MSG_BACK => transaction::back(messages, request).await,
         code::END_TRANSACTION => transaction::end(messages, request).await,
+        code::RESUME_CHECK_HALF_MESSAGE => transaction::resume(messages, request).await,
         code::RECALL_MESSAGE => transaction::recall(messages, request).await,
         code::GET_CONSUMER_RUNNING_INFO | code::CONSUME_MESSAGE_DIRECTLY => {
             consumer_requests::forward(messages, request).await

@@ -32,7 +32,7 @@ pub(super) async fn execute(peer: &Peer, request: &Request) -> Option<Outcome> {
         common::GET_ALL_TOPIC_LIST_FROM_NAMESERVER => topic_list(topics(messages, |_| true)),
         common::GET_TOPICS_BY_CLUSTER => cluster_topics(messages, request),
         common::GET_SYSTEM_TOPIC_LIST_FROM_NS => system_topics(messages),
-        common::DELETE_TOPIC_IN_NAMESRV => delete_route(messages, request)?,
+        common::DELETE_TOPIC_IN_NAMESRV => delete_route(messages, request),
         // Diwan has no unit topics.
         code::GET_UNIT_TOPIC_LIST
         | code::GET_HAS_UNIT_SUB_TOPIC_LIST
@@ -133,22 +133,18 @@ fn system_topics(messages: &Messages) -> Outcome {
     topic_list(names)
 }
 
-/// Removes a topic from the routes of registered brokers. Returns `None` if the request can only
-/// mean this cluster's topic, which the caller then deletes.
-///
-/// Admin tools send this request after they have deleted the topic from the brokers of one cluster.
-/// It must not delete the messages of another cluster, and RocketMQ 4 tools do not name theirs.
-fn delete_route(messages: &Messages, request: &Request) -> Option<Outcome> {
-    let (federation, fields) = (messages.federation(), &request.command.fields);
-    let cluster = fields.get("clusterName").filter(|name| !name.is_empty());
-    let is_own = cluster.is_none_or(|name| name == messages.settings().cluster);
-    if is_own && !federation.accepts_brokers {
-        return None;
-    }
-    Some(request.text("topic").map(|topic| {
-        federation.directory().delete_topic(topic, cluster);
-        Reply::ok()
-    }))
+/// Removes a topic from the routes of registered brokers. Admin tools send this request after they
+/// have deleted the topic from the brokers. It deletes no messages, and the routes of this cluster
+/// always follow its topics.
+fn delete_route(messages: &Messages, request: &Request) -> Outcome {
+    let topic = request.text("topic")?;
+    let cluster = request.optional("clusterName");
+
+    messages
+        .federation()
+        .directory()
+        .delete_topic(topic, cluster);
+    Ok(Reply::ok())
 }
 
 /// Removes or restores the write permission of a broker in the routes of this node.

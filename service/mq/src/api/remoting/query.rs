@@ -1,36 +1,83 @@
 //! Looking up messages by offset ID, key or unique ID.
 
+use std::cmp::Reverse;
 use std::io;
 use std::ops::RangeInclusive;
 
 use diwan_auth::Right;
 use diwan_rocketmq::codes::response;
-use diwan_rocketmq::key;
+use diwan_rocketmq::{key, sys_flag};
 
 use super::request::{Outcome, Reply, Request, invalid};
 use super::rights;
 use crate::api::produce::keys;
 use crate::api::{Delivered, Messages};
 use crate::segment::{KeySearch, Queued};
-use crate::state::{Name, Position, checksum, key_checksum};
+use crate::state::{Broker, Name, Position, checksum, key_checksum};
 
 /// Maximum number of messages returned by one query.
 const COUNT_MAX: usize = 64;
 /// Size from which no further message is added to a response, so that it fits into a frame.
 const RESPONSE_BYTES: usize = 8 << 20;
+/// Maximum number of retries or dead letters that a query by key reads.
+const UNINDEXED_MESSAGES_MAX: usize = 100_000;
 
 pub(super) async fn by_place(messages: &Messages, request: &Request) -> Outcome {
     let offset: i64 = request.number("offset")?;
     let place = u64::try_from(offset).map_err(|_| invalid("the offset must not be negative"))?;
-    let Some(message) = messages.at(Position(place), false).await? else {
+    let place = Position(place);
+    let queued = messages.at(place, false).await?;
+    let is_queued = queued.is_some();
+    let found = if is_queued {
+        queued
+    } else {
+        pending_message(messages, place).await?
+    };
+    let Some(mut message) = found else {
         let why = format!("can not find message by the offset, {offset}");
         return Err(Reply::new(response::SYSTEM_ERROR, why));
     };
     rights::check_topic(messages, request, Right::Consume, &message.topic)?;
 
+    if !is_queued {
+        move_to_system_topic(messages, &mut message);
+    }
     let mut body = Vec::new();
     message.write(messages.store_host(), &mut body);
     Ok(Reply::ok().body(body))
+}
+
+/// Returns the delayed or half message at `place`, which is in no queue yet.
+async fn pending_message(messages: &Messages, place: Position) -> io::Result<Option<Delivered>> {
+    let is_pending = messages.scan(move |state| {
+        state.half(place).is_some() || state.timed().any(|(_, other, _)| other == place)
+    });
+    if is_pending.await? {
+        messages.at(place, true).await
+    } else {
+        Ok(None)
+    }
+}
+
+/// Shows a pending message in the system topic in which RocketMQ would keep it.
+///
+/// Source: apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/util/HookUtils.java
+fn move_to_system_topic(messages: &Messages, message: &mut Delivered) {
+    let system_topic = if messages.state().lock().half(message.place).is_some() {
+        message.sys_flag &= !sys_flag::TRANSACTION;
+        "RMQ_SYS_TRANS_HALF_TOPIC"
+    } else if message.properties.get(key::TIMER_DELIVER_MS).is_some() {
+        "rmq_sys_wheel_timer"
+    } else {
+        "SCHEDULE_TOPIC_XXXX"
+    };
+
+    message.properties.set(key::REAL_TOPIC, &*message.topic);
+    message
+        .properties
+        .set(key::REAL_QUEUE, message.queue.to_string());
+    message.topic = system_topic.into();
+    message.due_ms = None;
 }
 
 /// Finds messages by one of their keys or by their unique ID.
@@ -134,6 +181,12 @@ impl<'a> KeyQuery<'a> {
         before: Option<Position>,
     ) -> io::Result<Vec<Queued>> {
         let topic = self.topic.clone();
+        if !self.is_unique_id && is_indexed_elsewhere(&topic) {
+            return messages
+                .scan(move |state| all_messages(state, &topic, before))
+                .await?;
+        }
+
         let period_ms = self.period_ms.clone();
         let wanted = if self.is_unique_id {
             checksum(self.key)
@@ -160,4 +213,36 @@ impl<'a> KeyQuery<'a> {
         };
         has_key && self.period_ms.contains(&message.client_stored_ms())
     }
+}
+
+/// Returns whether a topic's messages are indexed under the topics to which they were first sent.
+fn is_indexed_elsewhere(topic: &str) -> bool {
+    topic.starts_with("%DLQ%") || topic.starts_with("%RETRY%")
+}
+
+/// Returns the messages of a retry or dead-letter topic that precede `before`, the newest first.
+/// The records of these topics are always in memory.
+fn all_messages(state: &Broker, name: &Name, before: Option<Position>) -> io::Result<Vec<Queued>> {
+    let queues = state
+        .topic(name)
+        .into_iter()
+        .flat_map(|topic| topic.queues());
+    let records = queues.flat_map(|(queue, index)| {
+        index.unsealed_from(0).map(move |(offset, record)| Queued {
+            topic: name.clone(),
+            queue,
+            offset,
+            place: record.place,
+        })
+    });
+
+    let earlier = records.filter(|it| before.is_none_or(|before| it.place < before));
+    let mut found: Vec<_> = earlier.take(UNINDEXED_MESSAGES_MAX + 1).collect();
+    if found.len() > UNINDEXED_MESSAGES_MAX {
+        return Err(io::Error::other(format!(
+            "{name} has more than {UNINDEXED_MESSAGES_MAX} messages; query it by unique ID instead"
+        )));
+    }
+    found.sort_unstable_by_key(|it| Reverse(it.place));
+    Ok(found)
 }

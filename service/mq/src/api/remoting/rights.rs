@@ -170,9 +170,9 @@ pub(super) fn change(request: &Request) -> Option<String> {
     };
     Some(match request.command.code {
         code::UPDATE_AND_CREATE_TOPIC => format!("set topic {}", field("topic")),
-        code::DELETE_TOPIC_IN_BROKER | code::DELETE_TOPIC_IN_NAMESRV => {
-            format!("delete topic {}", field("topic"))
-        }
+        code::DELETE_TOPIC_IN_BROKER => format!("delete topic {}", field("topic")),
+        code::DELETE_TOPIC_IN_NAMESRV => format!("delete route of topic {}", field("topic")),
+        code::RESUME_CHECK_HALF_MESSAGE => format!("resume half message {}", field("msgId")),
         code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => {
             format!("set group {}", in_body("groupName"))
         }

@@ -1,15 +1,15 @@
-//! Remoting requests that end a transaction, send a message back for a retry, or recall a delayed
-//! message.
+//! Remoting requests that end or resume a transaction, send a message back for a retry, or recall a
+//! delayed message.
 
 use diwan_auth::Right;
 use diwan_rocketmq::codes::response;
-use diwan_rocketmq::{key, sys_flag};
+use diwan_rocketmq::{OffsetId, Properties, key, sys_flag};
 
 use super::request::{Outcome, Reply, Request, invalid};
 use super::rights;
-use crate::api::message::REGION;
+use crate::api::message::{Outgoing, REGION};
 use crate::api::{ChangeError, Messages};
-use crate::state::{Back, Command, Half, Position, Rejection, checksum};
+use crate::state::{Back, Command, Half, Position, Rejection, UNDECIDED_TOPIC, checksum};
 
 fn place(request: &Request, name: &str) -> Result<Position, Reply> {
     let offset: i64 = request.number(name)?;
@@ -71,6 +71,40 @@ async fn is_sent_by_its_producer(
     };
 
     Ok(stored_group == 0 || stored_group == checksum_of("producerGroup"))
+}
+
+/// Stores an undecided message as a new half message, so that its producer is checked again.
+///
+/// Source:
+/// apache/rocketmq:broker/src/main/java/org/apache/rocketmq/broker/processor/AdminBrokerProcessor.java
+pub(super) async fn resume(messages: &Messages, request: &Request) -> Outcome {
+    let id: OffsetId = request.number("msgId")?;
+    messages.read().await;
+    let found = match u64::try_from(id.offset) {
+        Ok(offset) => messages.at(Position(offset), false).await?,
+        Err(_) => None,
+    };
+    let Some(undecided) = found.filter(|message| *message.topic == *UNDECIDED_TOPIC) else {
+        let why = format!("{UNDECIDED_TOPIC} has no message with the offset ID {id}");
+        return Err(Reply::new(response::SYSTEM_ERROR, why));
+    };
+
+    let stored = undecided.message;
+    let half = Outgoing {
+        topic: stored.topic,
+        queue: Some(stored.queue),
+        flag: stored.flag,
+        sys_flag: stored.sys_flag,
+        born_ms: stored.born_ms,
+        born_host: stored.born_host,
+        reconsume_times: stored.reconsume_times,
+        properties: Properties::read(&stored.properties),
+        body: stored.body,
+        due: stored.due,
+        is_half: true,
+    };
+    messages.send(half).await?;
+    Ok(Reply::ok())
 }
 
 /// Handles a consumer's send-back: schedules the message for a retry, or moves it to the
