@@ -164,7 +164,6 @@ impl Script for World {
             // No node sends checks, so the half messages that stay undecided must end without them.
             4 => {
                 return Command::Checks(Checks {
-                    first_ms: 600_000,
                     count_max: 0,
                     ..Checks::default()
                 });
@@ -203,6 +202,7 @@ impl Script for World {
                         after_ms => DeliveryTime::After(after_ms),
                     },
                     is_half: random.chance(1, 4),
+                    check_after_s: 600,
                     ..message(&number.to_string())
                 }))
             }
