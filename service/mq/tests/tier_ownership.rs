@@ -171,6 +171,12 @@ fn clusters_that_upload_the_same_segment_get_separate_objects() {
     let uploads = clusters.each_ref().map(|cluster| fixture.upload(cluster));
     fixture.log.segments.store.delete_copy(&uploads[0]).unwrap();
 
+    let objects = fixture
+        .keys()
+        .into_iter()
+        .filter(|key| key.ends_with(".seg"));
+    assert_eq!(objects.count(), clusters.len());
+
     for (cluster, upload) in clusters.iter().zip(&uploads) {
         fixture.log.segments.reopen();
         let read = fixture

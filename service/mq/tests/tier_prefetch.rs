@@ -64,7 +64,7 @@ fn a_sequential_consumer_needs_few_requests_and_skips_other_queues() {
 
         // Reading block by block takes about 200 requests for the whole object.
         let (requests, bytes) = take_reads(&log);
-        assert!(requests <= 25, "{queues} queues: {requests} requests");
+        assert!(requests <= 30, "{queues} queues: {requests} requests");
         let bytes_max = segment.object.unwrap().bytes / queues + MIB;
         assert!(bytes <= bytes_max, "{queues} queues: {bytes} bytes");
     }

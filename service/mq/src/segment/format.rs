@@ -9,6 +9,9 @@
 //! 4. The key index: one [`KeyRow`] per key and unique ID, sorted by checksum.
 //! 5. The [`Directory`], as JSON.
 //!
+//! A restored or recovered cluster inserts its name before the directory when it uploads a file.
+//! Readers ignore these bytes.
+//!
 //! Each index is a table that is divided into chunks of [`PAGE_ROWS`] rows. The footer is `u32
 //! directory bytes, "DMQ1", u32 CRC-32C of everything before`.
 
@@ -39,10 +42,6 @@ pub(super) struct Directory {
     pub(super) records: Table,
     pub(super) placements: Table,
     pub(super) keys: Table,
-    /// The restored or recovered cluster that has uploaded this file. It gives the object a
-    /// checksum, and therefore a name, that no other cluster uses for this segment.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) uploader: Option<String>,
 }
 
 /// The part of the offset index that belongs to one queue.

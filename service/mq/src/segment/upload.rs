@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt as _;
 use diwan_role::Epoch;
 
 use super::error::SegmentError;
-use super::format::{CHECKSUM_BYTES, Directory, FOOTER_BYTES, MAGIC, directory_of};
+use super::format::{CHECKSUM_BYTES, FOOTER_BYTES, directory_of};
 use super::ownership::{ObjectId, StoredObject, cluster_name};
 use super::store::Store;
 use super::tier::Tier;
@@ -41,13 +41,16 @@ impl Content {
         })
     }
 
-    /// Adds the name of the uploader to the file's directory. Returns `None` if the file is corrupt,
-    /// which the new checksum would hide.
-    fn with_uploader(mut file: File, uploader: String) -> io::Result<Option<Self>> {
+    /// Inserts the name of the uploader before the file's directory, which gives the object its own
+    /// checksum and name. Returns `None` if the file is corrupt, which the new checksum would hide.
+    ///
+    /// The name must stay outside the chunks. A chunk ends with its own checksum, so only its length
+    /// affects the checksum of the file.
+    fn with_uploader(mut file: File, uploader: &str) -> io::Result<Option<Self>> {
         let bytes = file.metadata()?.len();
         let mut footer = [0; FOOTER_BYTES as usize];
         file.read_exact_at(&mut footer, bytes.saturating_sub(FOOTER_BYTES))?;
-        let Some((directory_start, directory_bytes)) = directory_of(bytes, &footer) else {
+        let Some((directory_start, _)) = directory_of(bytes, &footer) else {
             return Ok(None);
         };
 
@@ -66,14 +69,8 @@ impl Content {
             return Ok(None);
         }
 
-        let mut directory: Directory =
-            serde_json::from_slice(&old_tail[..directory_bytes as usize])?;
-        directory.uploader = Some(uploader);
-        let mut tail = serde_json::to_vec(&directory)?;
-        let directory_bytes = u32::try_from(tail.len()).map_err(io::Error::other)?;
-        tail.extend(crc32c::crc32c(&tail).to_le_bytes());
-        tail.extend(directory_bytes.to_le_bytes());
-        tail.extend(MAGIC);
+        old_tail.truncate(old_tail.len() - CHECKSUM_BYTES as usize);
+        let mut tail = [uploader.as_bytes(), &old_tail].concat();
         let checksum = crc32c::crc32c_append(body_checksum, &tail);
         tail.extend(checksum.to_le_bytes());
 
@@ -133,7 +130,7 @@ impl Store {
         let content = if *cluster == Epoch::default() {
             Some(Content::unchanged(file)?)
         } else {
-            Content::with_uploader(file, cluster_name(cluster))?
+            Content::with_uploader(file, &cluster_name(cluster))?
         };
         let Some(content) = content else {
             return Ok(None);
