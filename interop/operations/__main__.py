@@ -39,7 +39,6 @@ def create_parser() -> argparse.ArgumentParser:
     parser.add_argument("--count", type=int, default=1, help="the number of seeds")
     parser.add_argument("--jobs", type=int, default=1, help="the number of seeds that run concurrently")
     parser.add_argument("--steps", help="run these steps instead of drawing them, such as kill+replace,hung-disk,backup")
-    parser.add_argument("--store-faults", action="store_true", help="also draw the faults of the object store")
     parser.add_argument("--known-faults", action="store_true", help="require the violations of known_faults.py; --diwan must be cb9f411f")
     parser.add_argument("--keep", action="store_true", help="keep the logs of successful seeds too")
     parser.add_argument("--plan", action="store_true", help="print the plans without running them")
@@ -54,7 +53,7 @@ def select_runs(options: argparse.Namespace) -> list[Run]:
     if options.steps:
         plans = [Plan.parse(seed, options.steps) for seed in seeds]
     else:
-        plans = [Plan.draw(seed, with_upgrade=bool(options.released), with_store_faults=options.store_faults) for seed in seeds]
+        plans = [Plan.draw(seed, with_upgrade=bool(options.released)) for seed in seeds]
 
     if not options.released and any(plan.has_upgrade for plan in plans):
         raise ValueError("an upgrade needs --released")

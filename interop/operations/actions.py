@@ -5,7 +5,6 @@ and verifies the status and the history.
 """
 
 import dataclasses
-import functools
 import time
 from collections.abc import Callable
 
@@ -125,7 +124,7 @@ def _restart(scenario: Scenario, node: Node) -> None:
 @dataclasses.dataclass(frozen=True)
 class Action:
     perform: Callable[[Scenario], None]
-    is_store_fault: bool = False
+    needs_store: bool = False
     weight: float = 1
 
 
@@ -141,7 +140,8 @@ ACTIONS = {
     "upgrade": Action(upgrade, weight=0),
     "backup": Action(backups.restore_copy),
     "restore": Action(backups.restore_cluster),
-    "restore-with-shared-bucket": Action(functools.partial(backups.restore_copy, shares_objects=True), is_store_fault=True),
+    "restore-with-shared-bucket": Action(backups.restore_copy_with_shared_bucket, needs_store=True),
+    "self-contained-backup": Action(backups.restore_self_contained_copy, needs_store=True, weight=0.7),
     "other-settings": Action(add_with_other_settings, weight=0.7),
     "short-retention": Action(add_with_short_retention, weight=0.3),
 }

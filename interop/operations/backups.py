@@ -1,33 +1,61 @@
 """The actions that take a backup and restore it."""
 
+import functools
+from collections.abc import Sequence
 from pathlib import Path
 from urllib.parse import quote
 
-from testkit import TIMEOUT_SCALE, poll
-
 from . import checks
+from .clients.rocketmq import TRANSACTION_ROLLBACK, Queue
 from .cluster import TIER_PREFIX
 from .history import now_s
-from .invariants import Invariant, Violation, expect_success, require, succeeds
-from .node import Node
+from .invariants import Invariant, Violation, expect, expect_success, require, succeeds
+from .node import Node, has_setting
 from .scenario import Scenario
+from .workloads.messages import BROKER_NAME, LargeMessages
 
 BACKUP_FILE = "backup.diwan"
-# A node deletes the objects without retained messages within this time.
-COLLECTION_TIME_S = 15 * TIMEOUT_SCALE
+GRACE_SETTING = "mq.tier_grace_hours"
+# This amount of messages seals one more segment.
+SEGMENT_FILL_MIB = 18
 
 
-def restore_copy(scenario: Scenario, *, shares_objects: bool = False) -> None:
-    """Restores a backup next to the running cluster, and reads all of it."""
-    cluster = scenario.cluster
+def restore_copy(scenario: Scenario) -> None:
+    """Restores a backup next to the running cluster, with a copy of its objects, and reads all of it."""
     backup_s = _take_backup(scenario)
 
-    copy = cluster.create_node({} if shares_objects else _copy_objects(scenario))
-    cluster.copy_addresses.add(copy.ip)
+    copy = _create_copy(scenario, _copy_objects(scenario))
+    _restore_and_read(scenario, copy, backup_s)
+    scenario.cluster.discard(copy)
+
+
+def restore_self_contained_copy(scenario: Scenario) -> None:
+    """Restores a self-contained backup on a node that has no object store, and reads all of it."""
+    backup_s = _take_backup(scenario, ["--self-contained"])
+
+    copy = _create_copy(scenario, {})
+    del copy.settings["mq.tier"]
+    _restore_and_read(scenario, copy, backup_s)
+    scenario.cluster.discard(copy)
+
+
+def restore_copy_with_shared_bucket(scenario: Scenario) -> None:
+    """Restores a backup next to the running cluster with the same mq.tier, and deletes all messages of the copy."""
+    cluster = scenario.cluster
+    backup_s = _take_backup(scenario)
+    live_objects = _list_objects(scenario)
+
+    # A grace period would hide a wrong deletion.
+    copy = _create_copy(scenario, {GRACE_SETTING: 0} if has_setting(cluster.binary, GRACE_SETTING) else {})
     _restore_and_read(scenario, copy, backup_s)
 
-    if shares_objects:
-        _delete_all_messages(scenario, copy)
+    own_objects = _tier_new_segment(scenario, copy)
+    _delete_all_messages(scenario, copy)
+
+    # The copy deletes in the order of age, so it has dealt with the inherited objects when its own is gone.
+    expect(Invariant.COMMAND, f"{copy} deletes its own object", lambda: own_objects - set(scenario.store.objects))
+    lost = live_objects - set(scenario.store.objects)
+    require(Invariant.DURABILITY, not lost, f"the restored copy deleted objects of the running cluster: {lost}")
     cluster.discard(copy)
 
 
@@ -45,13 +73,22 @@ def restore_cluster(scenario: Scenario) -> None:
     _restore_and_read(scenario, restored, backup_s)
     cluster.members = [restored]
 
+    if "mq.tier" in cluster.settings and has_setting(restored.binary, GRACE_SETTING):
+        expect_success(Invariant.COMMAND, f"{restored} adopts the objects", lambda: restored.run("mq", "tier", "adopt", "--all"))
 
-def _take_backup(scenario: Scenario) -> float:
+
+def _create_copy(scenario: Scenario, settings: dict[str, object]) -> Node:
+    copy = scenario.cluster.create_node(settings)
+    scenario.cluster.copy_addresses.add(copy.ip)
+    return copy
+
+
+def _take_backup(scenario: Scenario, options: Sequence[str] = ()) -> float:
     """Writes a backup that verifies, and returns the time at which it started."""
 
     def back_up(node: Node) -> float:
         started_s = now_s()
-        node.run("backup", BACKUP_FILE)
+        node.run("backup", *options, BACKUP_FILE)
         node.run("backup", "--verify", BACKUP_FILE)
         return started_s
 
@@ -80,7 +117,7 @@ def _restore_and_read(scenario: Scenario, node: Node, backup_s: float) -> None:
 
 
 def _copy_objects(scenario: Scenario) -> dict[str, object]:
-    """Copies the cluster's objects to a new prefix, as docs/mq-storage.md advises. Returns the settings for them."""
+    """Copies the cluster's objects to a new prefix. Returns the settings for them."""
     if "mq.tier" not in scenario.cluster.settings:
         return {}
 
@@ -92,11 +129,32 @@ def _copy_objects(scenario: Scenario) -> dict[str, object]:
     return {"mq.tier": scenario.store.url(prefix)}
 
 
+def _list_objects(scenario: Scenario) -> set[str]:
+    return {key for key in scenario.store.objects.copy() if key.startswith(TIER_PREFIX) and key.endswith(".seg")}
+
+
+def _tier_new_segment(scenario: Scenario, copy: Node) -> set[str]:
+    """Fills a segment of the copy. Returns the objects that have appeared when it is tiered."""
+    old_objects = _list_objects(scenario)
+    old_bytes = copy.metric("diwan_mq_tiered_bytes")
+
+    # These messages are not part of the history, because the running cluster does not have them.
+    client = scenario.large_messages.client
+    queue = Queue(BROKER_NAME, 0, copy.ip)
+    for number in range(SEGMENT_FILL_MIB):
+        body = f"copy-{number}{LargeMessages.padding}"
+        expect_success(Invariant.AVAILABILITY, f"{copy} accepts a large message", functools.partial(client.send, queue, LargeMessages.name, body))
+
+    expect(Invariant.AVAILABILITY, f"{copy} tiers a segment", lambda: copy.metric("diwan_mq_tiered_bytes") > old_bytes)
+    return expect(Invariant.AVAILABILITY, f"{copy} uploads a new object", lambda: _list_objects(scenario) - old_objects)
+
+
 def _delete_all_messages(scenario: Scenario, copy: Node) -> None:
-    """Gives the copy a reason and the time to delete objects that the running cluster needs."""
-    keys = set(scenario.store.objects)
+    """Deletes the topics, and rolls back the undecided transactions, each of which would keep its segment."""
+    while transactions := copy.get("/mq/v1/transactions")["transactions"]:
+        for transaction in transactions:
+            position = int(transaction["id"][-16:], 16)
+            scenario.large_messages.client.end_transaction(copy.ip, position, TRANSACTION_ROLLBACK)
+
     for topic in copy.get("/mq/v1/topics")["topics"]:
         copy.call("DELETE", f"/mq/v1/topics/{quote(topic['name'])}")
-
-    deleted = poll(lambda: keys - set(scenario.store.objects), timeout_s=COLLECTION_TIME_S)
-    require(Invariant.DURABILITY, not deleted, f"the restored copy deleted objects of the running cluster: {deleted}")

@@ -16,6 +16,7 @@ from .scenario import Scenario
 DAY_S = 24 * 60 * 60
 # This amount of messages seals one more segment.
 SEGMENT_FILL_MIB = 18
+HUNG_STORE_LATENCY_S = 15
 
 
 def kill(scenario: Scenario) -> None:
@@ -123,6 +124,14 @@ def stop_object_store(scenario: Scenario) -> None:
     scenario.large_messages.fill(scenario.others[0], SEGMENT_FILL_MIB)
 
 
+def hang_object_store(scenario: Scenario) -> None:
+    """Delays each response beyond the nodes' timeout for reads, and then rejects the request if the failure lasts."""
+    scenario.store.latency_s = HUNG_STORE_LATENCY_S
+    scenario.undo.callback(setattr, scenario.store, "latency_s", 0)
+
+    stop_object_store(scenario)
+
+
 def _add_fault(scenario: Scenario, name: str, value: int) -> None:
     faults = scenario.victim.faults
     original = getattr(faults, name)
@@ -138,7 +147,7 @@ class Failure:
     # Waits until the cluster has reacted to the failure as promised.
     expect_reaction: Callable[[Scenario], None] = checks.expect_progress
     impairs_victim: bool = False
-    is_store_fault: bool = False
+    needs_store: bool = False
     weight: float = 1
 
 
@@ -154,7 +163,8 @@ FAILURES = {
     "full-disk": Failure(fill_disk, checks.wait_for_report, impairs_victim=True),
     "lost-disk": Failure(lose_disk),
     "wrong-clock": Failure(shift_clock),
-    "store-outage": Failure(stop_object_store, is_store_fault=True),
+    "store-outage": Failure(stop_object_store, needs_store=True, weight=1.5),
+    "hung-store": Failure(hang_object_store, needs_store=True),
     **{
         f"{adjective}-{name}": Failure(functools.partial(damage.damage_file, kind, operation), weight=kind.weight)
         for name, kind in damage.FILE_KINDS.items()

@@ -27,5 +27,6 @@ KNOWN_FAULTS = [
     KnownFault(237, "kill+add", Invariant.ORDER, "A change of members moves ordered messages to other queues."),
     KnownFault(25, "hung-disk+restore", Invariant.STATUS, "A hung disk is not reported."),
     KnownFault(402, "kill+recover", Invariant.COMMAND, "Straight after the failure, a recovery omits groups and still succeeds."),
+    KnownFault(7, "restore-with-shared-bucket", Invariant.DURABILITY, "A restored copy deletes the objects of the running cluster."),
     KnownFault(10, "kill-majority+remove", Invariant.DISCOVERY, "A node that restarts without a majority does not serve Nacos clients."),
 ]

@@ -45,8 +45,8 @@ def build_faults_library() -> Path:
 
 
 @functools.cache
-def has_scrub(binary: str) -> bool:
-    return SCRUB_SETTING.split(".")[-1] in subprocess.check_output([binary, "server", "--print-config"], text=True)
+def has_setting(binary: str, setting: str) -> bool:
+    return setting.split(".")[-1] in subprocess.check_output([binary, "server", "--print-config"], text=True)
 
 
 class Node(testkit.Server):
@@ -77,7 +77,7 @@ class Node(testkit.Server):
         return self.name
 
     def spawn(self) -> Self:
-        settings = self.settings | ({SCRUB_SETTING: SCRUB_INTERVAL_S} if has_scrub(self.binary) else {})
+        settings = self.settings | ({SCRUB_SETTING: SCRUB_INTERVAL_S} if has_setting(self.binary, SCRUB_SETTING) else {})
         config = self.directory / "node.toml"
         config.write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items()))
 
@@ -135,6 +135,13 @@ class Node(testkit.Server):
 
     def get(self, path: str) -> Any:
         return self.call("GET", path)
+
+    def metric(self, name: str) -> float:
+        """Returns the value of a metric without labels."""
+        values = [line.split()[1] for line in self.get("/metrics").splitlines() if line.startswith(f"{name} ")]
+        if not values:
+            raise OSError(f"{self} does not report {name}")
+        return float(values[0])
 
     def run(self, *arguments: str) -> str:
         """Runs a `diwan` command on the node's host and returns its output. Raises an OSError if it fails."""

@@ -46,8 +46,8 @@ class Step:
         return "+".join(name for name in (self.failure, self.action) if name)
 
     @property
-    def is_store_fault(self) -> bool:
-        return bool(self.failure and FAILURES[self.failure].is_store_fault or self.action and ACTIONS[self.action].is_store_fault)
+    def needs_store(self) -> bool:
+        return bool(self.failure and FAILURES[self.failure].needs_store or self.action and ACTIONS[self.action].needs_store)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -63,12 +63,11 @@ class Plan:
         return cls(seed, steps)
 
     @classmethod
-    def draw(cls, seed: int, *, with_upgrade: bool, with_store_faults: bool) -> Self:
+    def draw(cls, seed: int, *, with_upgrade: bool) -> Self:
         random = Random(f"{seed} steps")
 
         def draw_name(table: Mapping[str, Failure | Action]) -> str:
-            names = [name for name, row in table.items() if with_store_faults or not row.is_store_fault]
-            return random.choices(names, [table[name].weight for name in names])[0]
+            return random.choices(list(table), [row.weight for row in table.values()])[0]
 
         steps = [Step(draw_name(FAILURES), draw_name(ACTIONS)) for _ in range(STEP_COUNT)]
         if with_upgrade and random.random() < UPGRADE_PROBABILITY:
@@ -90,7 +89,7 @@ class Plan:
     def storage(self) -> Storage:
         """Some runs have no object store, because it would hide the loss of a segment on the disks."""
         storage = Random(f"{self.seed} storage").choice(list(Storage))
-        needs_store = any(step.is_store_fault for step in self.steps)
+        needs_store = any(step.needs_store for step in self.steps)
         needs_files = any(step.failure in ("corrupt-segment", "lost-segment") for step in self.steps)
 
         if needs_files and needs_store:

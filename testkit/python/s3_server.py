@@ -3,6 +3,7 @@ import contextlib
 import http.server
 import os
 import threading
+import time
 from typing import Self
 from urllib.parse import parse_qs, unquote, urlsplit
 
@@ -16,6 +17,9 @@ ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.sta
 class S3Server(http.server.ThreadingHTTPServer):
     """Serves `objects`, which maps keys to bytes, inside a `with` block."""
 
+    # A node that reads ahead opens many connections at a time.
+    request_queue_size = 128
+
     def __init__(self, objects: dict[str, bytes], host: str = "127.0.0.1") -> None:
         super().__init__((host, 0), Handler)
         self.host = host
@@ -23,6 +27,10 @@ class S3Server(http.server.ThreadingHTTPServer):
         self.parts: dict[str, dict[int, bytes]] = {}
         self.accepts_uploads = False
         self.is_available = True
+        # The delay of each response.
+        self.latency_s = 0.0
+        # The number of GET requests for objects.
+        self.reads = 0
 
     def __enter__(self) -> Self:
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
@@ -48,6 +56,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if len(body) < length:
             raise ConnectionError("the request is incomplete")
 
+        time.sleep(self.server.latency_s)
         if not self.server.is_available:
             self.respond(503)
         elif self.command in ("PUT", "POST"):
@@ -92,6 +101,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.respond(200, f"<ListBucketResult>{entries}</ListBucketResult>".encode())
 
     def download(self, key: str) -> None:
+        self.server.reads += self.command == "GET"
         content = self.server.objects.get(key)
         if content is None:
             self.respond(404)
