@@ -9,8 +9,8 @@ use std::sync::mpsc;
 use std::thread;
 
 use diwan_objects::Bucket;
-use diwan_rocketmq::Message;
 use diwan_rocketmq::codes::{request as code, response};
+use diwan_rocketmq::{Message, name_server};
 use diwan_testkit::{
     Node, NodeBuilder, Signal, decode_output, eventually, eventually_value, eventually_within,
     free_host, send_signal, wait_for_listener, wait_timeout,
@@ -74,14 +74,30 @@ pub fn send(node: &Node, numbers: std::ops::Range<u16>) {
         let body = vec![number as u8; BODY_BYTES];
         eventually("the message is stored", || {
             let (sent, _) = client.ask(code::SEND_MESSAGE_V2, &fields, &body);
+            if sent.code == response::SUCCESS {
+                assert_eq!(sent.fields.get("queueOffset"), Some(&*number.to_string()));
+                return Ok(());
+            }
             // A send whose outcome is unknown may have been stored, and a retry would duplicate it.
-            let is_stored = sent.code == response::SUCCESS || has_offset(&mut client, number);
+            let is_stored = has_offset(&mut client, number);
             is_stored.then_some(()).ok_or(sent.remark)
         });
     }
 }
 
+/// Returns whether queue 0 has a message at `offset` once all earlier requests have been applied.
 fn has_offset(client: &mut Client, offset: u16) -> bool {
+    // The commit follows those requests through the log. The summary waits until the node has
+    // applied it.
+    let barrier = [
+        ("consumerGroup", "barrier"),
+        ("topic", "absent"),
+        ("queueId", "0"),
+        ("commitOffset", "0"),
+    ];
+    wait_for_success(client, code::UPDATE_CONSUMER_OFFSET, &barrier, b"");
+    wait_for_success(client, name_server::code::GET_DIWAN_SUMMARY, &[], b"");
+
     let offset = offset.to_string();
     let (pulled, _) = client.ask(code::PULL_MESSAGE, &pull(&offset, "0"), b"");
     pulled.code == response::SUCCESS
