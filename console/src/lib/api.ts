@@ -24,6 +24,13 @@ export interface ActiveAlert {
   keep_firing_since_ms: number | null;
 }
 
+export interface AdoptedObjects {
+  /** The number of objects that this request has adopted. */
+  adopted: number;
+  /** Whether the request must be repeated, because it has reached its time limit. */
+  more: boolean;
+}
+
 export interface AlertList {
   alerts: ActiveAlert[];
   more: boolean;
@@ -2051,6 +2058,8 @@ export interface Topic {
 export interface TopicDetails {
   name: string;
   config: TopicSettings;
+  /** The retention time of topics that have none of their own, from `mq.keep_hours`. */
+  default_keep_hours: number;
   queues: TopicQueue[];
 }
 
@@ -2075,6 +2084,8 @@ export interface TopicSettings {
   write_queues: number;
   perm: number;
   is_ordered: boolean;
+  /** The topic's own retention time. Null if the default applies. */
+  keep_hours: number | null;
   attributes: Record<string, string>;
 }
 
