@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::process::Command;
 use std::thread;
 
 use diwan_rocketmq::Message;
@@ -71,7 +72,7 @@ impl Site {
         let data = self.root.path().join(&host).display().to_string();
 
         let arguments = ["restore", &self.backup, "--node", &name, "--data", &data];
-        let (code, output) = run(&[&arguments, options].concat());
+        let (code, output) = run_diwan(&[&arguments, options].concat());
         (host, code, output)
     }
 
@@ -85,7 +86,7 @@ impl Site {
     }
 
     fn verify(&self, options: &[&str]) -> (i32, String) {
-        run(&[&["backup", "--verify", &self.backup], options].concat())
+        run_diwan(&[&["backup", "--verify", &self.backup], options].concat())
     }
 
     /// Returns the size of each object and record, by its key.
@@ -99,7 +100,7 @@ impl Site {
     }
 }
 
-fn run(arguments: &[&str]) -> (i32, String) {
+fn run_diwan(arguments: &[&str]) -> (i32, String) {
     let output = diwan().envs(S3Server::CREDENTIALS).args(arguments).output();
     let (code, stdout, stderr) = decode_output(output.unwrap());
     (code, stdout + &stderr)
@@ -143,11 +144,11 @@ fn a_restored_copy_deletes_only_its_own_objects_until_it_adopts_the_others() {
     drop(live);
     assert_eq!(
         copy.cli_ok(&["mq", "tier", "adopt"]),
-        "Adopted 0 objects.\n"
+        "Adopted objects: 0\n"
     );
     assert_eq!(
         copy.cli_ok(&["mq", "tier", "adopt", "--all"]),
-        "Adopted 2 objects.\n"
+        "Adopted objects: 2\n"
     );
     eventually_value(|| site.sizes(), BTreeMap::is_empty);
 }
@@ -163,7 +164,7 @@ fn a_backup_can_be_restored_after_its_topic_was_deleted() {
     wait_for_metric(&live, "diwan_mq_tier_released_bytes", |it| {
         it > f64::from(30 << 20)
     });
-    assert_outcome(site.verify(&[]), 0, "its 2 objects are in s3://diwan/queue");
+    assert_outcome(site.verify(&[]), 0, "s3://diwan/queue has its 2 objects");
 
     let copy = site.start_copy(site.tiered());
     assert_has(&copy, MESSAGES);
@@ -171,7 +172,7 @@ fn a_backup_can_be_restored_after_its_topic_was_deleted() {
 
     assert_eq!(
         copy.cli_ok(&["mq", "tier", "adopt"]),
-        "Adopted 2 objects.\n"
+        "Adopted objects: 2\n"
     );
     wait_for_metric(&copy, "diwan_mq_tier_inherited_objects", |it| it == 0.0);
 }
@@ -208,6 +209,34 @@ fn missing_objects_and_an_unreachable_store_fail_a_verification_and_a_restore() 
     assert_outcome((code, output), 0, &format!("{} is missing", keys[0]));
     let copy = start_queue_only(site.tiered(), site.root.path(), &host);
     wait_for_metric(&copy, "diwan_mq_tier_missing_objects", |it| it == 2.0);
+}
+
+#[test]
+fn the_objects_of_a_backup_of_release_cb9f411f_are_checked_at_the_given_location() {
+    const ARCHIVE: &str = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../interop/released/cb9f411f/data.tar.gz"
+    );
+    const KEY: &str = "tier/mq/00000000000000000031-1798591985887/c41ea44f.seg";
+
+    let site = Site::new();
+    let extract = |name: &str| {
+        let output = Command::new("tar")
+            .args(["-xzOf", ARCHIVE, name])
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        output.stdout
+    };
+    fs::write(&site.backup, extract("backup.diwan")).unwrap();
+    let location = ["--tier", &site.store.url("tier")];
+
+    assert_outcome(site.verify(&[]), 0, "its objects were not checked");
+    assert_outcome(site.verify(&location), 1, &format!("{KEY} is missing"));
+
+    let object = extract(&format!("objects/{KEY}"));
+    site.store.state().objects.insert(KEY.to_owned(), object);
+    assert_outcome(site.verify(&location), 0, "OK");
 }
 
 #[test]

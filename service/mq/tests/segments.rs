@@ -211,10 +211,8 @@ impl Log {
 
     /// Uploads a segment and returns its new description.
     pub fn upload(&mut self, segment: &Segment) -> Result<Segment, SegmentError> {
-        let (object, segment) = (
-            self.segments.store.upload(segment, &Epoch::default())?,
-            segment.last,
-        );
+        let object = self.segments.store.upload(segment, &Epoch::default())?;
+        let segment = segment.last;
         self.apply(Command::Tiered { segment, object });
         Ok(*self.state.lock().segment_of(segment).unwrap())
     }

@@ -11,7 +11,7 @@ const BODY_BYTES: usize = 2 << 10;
 const MESSAGES: u64 = 12_000;
 const MIB: u64 = 1 << 20;
 
-fn body(number: u64) -> String {
+fn numbered_body(number: u64) -> String {
     format!("{number:08}").repeat(BODY_BYTES / 8)
 }
 
@@ -21,7 +21,7 @@ fn tiered_log(queues: u64) -> (Log, Segment) {
     for first in (0..MESSAGES).step_by(500) {
         let puts = (first..first + 500).map(|number| Put {
             queue: (number % queues) as u32,
-            ..message(&body(number))
+            ..message(&numbered_body(number))
         });
         log.apply_all(
             &puts
@@ -44,7 +44,7 @@ fn take_reads(log: &Log) -> (usize, u64) {
 }
 
 /// Reads a message of queue 0 as a consumer does.
-fn read(log: &Log, segment: &Segment, offset: u64) -> Result<Vec<u8>, SegmentError> {
+fn read_body(log: &Log, segment: &Segment, offset: u64) -> Result<Vec<u8>, SegmentError> {
     let state = log.state.lock().frozen();
     let (_, record) = log.segments.reader(&state).records("t", 0, offset, 1)?[0];
     let found = log
@@ -59,7 +59,10 @@ fn a_sequential_consumer_needs_few_requests_and_skips_other_queues() {
     for queues in [1, 2] {
         let (log, segment) = tiered_log(queues);
         for offset in 0..MESSAGES / queues {
-            assert!(read(&log, &segment, offset).unwrap() == body(offset * queues).as_bytes());
+            assert!(
+                read_body(&log, &segment, offset).unwrap()
+                    == numbered_body(offset * queues).as_bytes()
+            );
         }
 
         // Reading block by block takes about 200 requests for the whole object.
@@ -75,7 +78,7 @@ fn single_lookups_read_nothing_ahead() {
     let (log, segment) = tiered_log(1);
 
     for offset in [3_000, 9_000, 10, 6_000, 11_000] {
-        assert!(read(&log, &segment, offset).unwrap() == body(offset).as_bytes());
+        assert!(read_body(&log, &segment, offset).unwrap() == numbered_body(offset).as_bytes());
 
         let (requests, bytes) = take_reads(&log);
         assert!(
@@ -92,7 +95,7 @@ fn a_corrupt_block_in_the_window_fails_only_its_own_messages() {
         object[2 * MIB as usize] ^= 1;
     }
 
-    let is_unreadable = |offset: &u64| read(&log, &segment, *offset).is_err();
+    let is_unreadable = |offset: &u64| read_body(&log, &segment, *offset).is_err();
     let unreadable: Vec<u64> = (0..3_000).filter(is_unreadable).collect();
 
     let span = unreadable.last().unwrap() - unreadable[0];

@@ -76,12 +76,12 @@ impl Run for Backup {
         if self.verify {
             let summary = diwan_backup::verify(open("Verifying", &self.file)?, machine_with_files)?;
             let (head, total) = &summary;
-            let count = object_count(total);
+            let objects = describe_objects(object_count(total));
             let line = match diwan_backup::check_objects(head, total, self.tier.as_ref())? {
                 ObjectCheck::NoObjects => format!("OK: all checksums of {file} match."),
-                ObjectCheck::Present(location) => format!(
-                    "OK: all checksums of {file} match, and its {count} objects are in {location}."
-                ),
+                ObjectCheck::Present(location) => {
+                    format!("OK: all checksums of {file} match, and {location} has its {objects}.")
+                }
                 ObjectCheck::UnknownLocation => {
                     warn_about_unchecked_objects(total);
                     format!("All checksums of {file} match, but its objects were not checked.")
@@ -229,11 +229,18 @@ fn object_count(total: &Total) -> usize {
     total.objects.values().map(BTreeMap::len).sum()
 }
 
+fn describe_objects(count: usize) -> String {
+    match count {
+        1 => "1 object".to_owned(),
+        _ => format!("{count} objects"),
+    }
+}
+
 fn warn_about_unchecked_objects(total: &Total) {
     eprintln!(
-        "warning: the backup needs {} objects but does not name their location, so they were not \
-         checked. Check them with `diwan backup --verify FILE --tier URL`",
-        object_count(total)
+        "warning: the backup needs {} in mq.tier, but does not name the location. Check the \
+         objects with `diwan backup --verify FILE --tier URL`",
+        describe_objects(object_count(total))
     );
 }
 
@@ -241,8 +248,9 @@ fn describe_written(name: &str, total: &Total) -> String {
     match object_count(total) {
         0 => format!("Wrote {name}."),
         count => format!(
-            "Wrote {name}. It needs {count} objects in mq.tier, which --verify checks and \
-             --self-contained would include."
+            "Wrote {name}. It needs {} in mq.tier, which --verify checks and \
+             --self-contained would include.",
+            describe_objects(count)
         ),
     }
 }
@@ -256,10 +264,11 @@ fn describe_ownership(head: &Head, total: &Total) -> String {
         }
         0 => String::new(),
         count => format!(
-            "The queue needs {count} objects in mq.tier. The new cluster reads them, but never deletes \
+            "The queue needs {} in mq.tier. The new cluster reads those objects, but never deletes \
              or overwrites them.\nThe original cluster still owns them, and deletes them \
              mq.tier_grace_hours after its last use.\nIf that cluster no longer exists, run `diwan mq \
-             tier adopt` after the start.\n"
+             tier adopt` after the start.\n",
+            describe_objects(count)
         ),
     }
 }

@@ -38,7 +38,7 @@ impl Tier {
             total.more = next.more;
         }
 
-        let text = || format!("Adopted {} objects.\n", total.adopted);
+        let text = || format!("Adopted objects: {}\n", total.adopted);
         api.node.print(&serde_json::to_value(&total)?, text);
         Ok(())
     }
