@@ -16,7 +16,7 @@ use super::connection::{Connection, NameServerError};
 use crate::api::Messages;
 use crate::api::route::AUTO_TOPIC;
 
-/// What the other groups of one name server have shown about automatic topic creation.
+/// The setting for automatic topic creation that the other groups of one name server use.
 #[derive(Default)]
 pub(super) struct AutomaticTopics {
     /// Whether they have it turned off. The value is kept while no other group is registered,
