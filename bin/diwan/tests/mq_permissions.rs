@@ -18,7 +18,8 @@ fn start_with_keys() -> (TempDir, Queue) {
     let keys = "root secret admin\nshop secret consume:orders\n";
     let users = secret_file(root.path(), "users", keys);
 
-    let queue = start_with(root.path(), &format!("users_file = '{users}'\n"));
+    let checks = "transaction_check_after_ms = 100\ntransaction_check_every_ms = 300\n";
+    let queue = start_with(root.path(), &format!("{checks}users_file = '{users}'\n"));
     (root, queue)
 }
 
@@ -95,4 +96,44 @@ fn only_its_own_connection_unregisters_a_producer() {
 
     signed_request(&mut producer, "root", code::UNREGISTER_CLIENT, &fields, b"");
     assert!(!is_registered());
+}
+
+#[test]
+fn only_a_key_that_may_send_to_the_topic_receives_its_transaction_checks() {
+    let (_root, queue) = start_with_keys();
+    queue.wait_for_current_version();
+    let heartbeat = json!({"clientID": "c", "producerDataSet": [{"groupName": "payments"}]});
+    let join = |key| {
+        let mut client = queue.connect();
+        signed_request(
+            &mut client,
+            key,
+            code::HEART_BEAT,
+            &[],
+            heartbeat.to_string().as_bytes(),
+        );
+        client
+    };
+
+    let _stranger = join("shop");
+    let half = with(
+        &SEND,
+        &[("i", "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}payments\u{2}")],
+    );
+    signed_request(
+        &mut queue.connect(),
+        "root",
+        code::SEND_MESSAGE_V2,
+        &half,
+        b"secret",
+    );
+
+    // A transaction is stuck once two checks have been due.
+    let stuck = queue
+        .node
+        .wait_for_json("/mq/v1/transactions?stuck=true", |list| list["total"] == 1);
+    assert_eq!(stuck["transactions"][0]["asked"], 0);
+
+    let (check, _) = join("root").answer().unwrap();
+    assert_eq!(check.code, code::CHECK_TRANSACTION_STATE);
 }

@@ -125,7 +125,12 @@ fn a_segment_that_would_lack_a_message_is_not_written() {
 fn read_all(log: &Log, segment: &Segment) -> Result<Vec<Vec<u8>>, SegmentError> {
     let state = log.state.lock().frozen();
     let (reader, topic) = (log.segments.reader(&state), state.topic("t").unwrap());
-    let found = reader.search(Some(&topic.config.name), &[checksum("b")].into(), 0, 9)?;
+    let found = reader.search(
+        Some(&topic.config.name),
+        &[checksum("b")].into(),
+        0..=u64::MAX,
+        9,
+    )?;
     assert_eq!(found.len(), 1);
     let records = reader.records("t", 0, 0, 9)?.into_iter();
     let read = |place| log.segments.store.message(segment, place, Access::Blocking);
@@ -337,7 +342,7 @@ impl Simulation {
                 .step_by(3)
                 .filter(|place| is_queued(*place));
             let found = reader
-                .search(Some(&topic.config.name), &[1].into(), 0, 1_000)
+                .search(Some(&topic.config.name), &[1].into(), 0..=u64::MAX, 1_000)
                 .unwrap();
             assert!(found.iter().rev().map(|it| &it.place).eq(keyed));
         }

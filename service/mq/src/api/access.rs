@@ -146,19 +146,31 @@ impl Users {
             .collect()
     }
 
+    /// Returns whether the access key `name`, which a client has used earlier, may send to `topic`
+    /// now.
+    pub(super) fn may_send(&self, name: Option<&str>, topic: &str) -> bool {
+        let key = name.and_then(|name| self.key(name));
+        self.is_open() || key.is_some_and(|key| authorize(&key, Right::Send, topic).is_ok())
+    }
+
+    fn key(&self, name: &str) -> Option<Arc<QueueKey>> {
+        let other = || {
+            let others = self.others.as_ref()?.read();
+            let others = others.unwrap_or_else(PoisonError::into_inner);
+            others.get(name).map(|it| it.key.clone())
+        };
+        self.known.get(name).map(|it| it.key.clone()).or_else(other)
+    }
+
     fn verified<'a>(
         &self,
         name: &str,
         parts: impl IntoIterator<Item = &'a [u8]>,
         signature: &[u8],
     ) -> Result<Arc<QueueKey>, AccessError> {
-        let other = || {
-            let others = self.others.as_ref()?.read();
-            let others = others.unwrap_or_else(PoisonError::into_inner);
-            others.get(name).map(|it| it.key.clone())
-        };
-        let user = self.known.get(name).map(|it| it.key.clone()).or_else(other);
-        let user = user.filter(|key| key.has_signed(parts, signature));
+        let user = self
+            .key(name)
+            .filter(|key| key.has_signed(parts, signature));
         user.ok_or_else(|| {
             AuthError::InvalidToken.counted();
             AccessError::Signature(name.chars().take(100).collect())

@@ -48,12 +48,16 @@ async fn check(messages: &Messages, place: Position) -> io::Result<bool> {
         return Ok(false);
     };
 
-    // Rotate through the producers, because one of them may no longer know the transaction.
+    // Any client can join a producer group, but a check reveals the message.
     let group = message
         .properties
         .get(key::PRODUCER_GROUP)
         .unwrap_or_default();
-    let producers = messages.clients().producers(group);
+    let users = &messages.settings().users;
+    let mut producers = messages.clients().producers(group);
+    producers.retain(|_, producer| users.may_send(producer.access_key.as_deref(), &message.topic));
+
+    // Rotate through the producers, because one of them may no longer know the transaction.
     let turn = half.checks as usize % producers.len().max(1);
     if let Some(producer) = producers.values().nth(turn) {
         // A remoting producer may be connected to every node. The other nodes therefore send a

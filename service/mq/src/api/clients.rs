@@ -79,6 +79,8 @@ pub(super) struct Member {
     pub(super) version: i32,
     /// Time of the last heartbeat, in milliseconds since the Unix epoch.
     pub(super) heartbeat_ms: u64,
+    /// Name of the access key that has signed the last heartbeat.
+    pub(super) access_key: Option<Name>,
     /// Consumer settings, or `None` for a producer.
     pub(super) consumer: Option<Consumer>,
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -164,12 +165,12 @@ impl Messages {
         &self,
         topic: Option<Name>,
         checksums: impl Fn(&Broker) -> BTreeSet<u32> + Send + Sync + 'static,
-        from_ms: u64,
+        period_ms: RangeInclusive<u64>,
         count: usize,
     ) -> io::Result<Vec<Queued>> {
         let checksums = Arc::new(checksums);
         self.scan_keys(move |reader| {
-            reader.search(topic.as_deref(), &checksums(reader.state), from_ms, count)
+            reader.search(topic.as_deref(), &checksums(reader.state), period_ms, count)
         })
         .await
     }

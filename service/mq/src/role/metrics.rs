@@ -115,7 +115,7 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
         ),
         (
             "diwan_mq_repeated_total",
-            "Retried sends that were recognised as duplicates of stored messages",
+            "Sends that nodes of release 0.2.0 or earlier have dropped as duplicates",
             total(|totals| totals.repeated),
         ),
         (
@@ -194,7 +194,7 @@ pub(crate) async fn read(logs: &[Messages], readings: &Readings) {
         ),
         (
             "diwan_mq_remembered",
-            "Messages in the deduplication window",
+            "Messages in the deduplication window, which only earlier releases use",
             sum(&|log| log.state().lock().remembered().0 as u64),
         ),
         (

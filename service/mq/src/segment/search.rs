@@ -33,18 +33,18 @@ pub struct KeySearch<'a> {
 
 #[expect(clippy::missing_errors_doc, reason = "the type documents its errors")]
 impl Reader<'_> {
-    /// Returns the newest `count` candidates of a [`KeySearch`] whose period starts at `from_ms`.
+    /// Returns the newest `count` candidates of a [`KeySearch`].
     pub fn search(
         self,
         topic: Option<&str>,
         checksums: &BTreeSet<u32>,
-        from_ms: u64,
+        period_ms: RangeInclusive<u64>,
         count: usize,
     ) -> Result<Vec<Queued>, SegmentError> {
         let search = KeySearch {
             topic,
             checksums,
-            period_ms: from_ms..=u64::MAX,
+            period_ms,
         };
 
         let mut found = Vec::<Queued>::new();

@@ -11,6 +11,7 @@ use super::broker::Broker;
 use super::command::CommandResult;
 use super::position::Name;
 use super::queue::Queue;
+use super::recent::{Recent, Withdrawn};
 use super::thinning::thin;
 use super::topic::TopicConfig;
 
@@ -135,7 +136,7 @@ impl Broker {
         })
     }
 
-    /// Drops the marks and clock offsets that expiry no longer needs.
+    /// Drops the marks, clock offsets and recent sends that are no longer needed.
     fn forget_old_times(&mut self, now_ms: u64, rule: Retention, batch: Option<&Batch>) {
         let Some(batch) = batch else {
             if let Some(cutoff) = self.cutoff(now_ms, rule.keep_ms) {
@@ -144,8 +145,12 @@ impl Broker {
             return;
         };
 
-        // From log version 5 on, marks are only thinned, because a topic may have any retention time.
-        if !self.has_version_5() {
+        if self.has_version_5() {
+            // Marks are only thinned, because a topic may have any retention time. Only nodes of
+            // earlier releases request deduplication.
+            self.recent = Recent::default();
+            self.head.withdrawn = Withdrawn::default();
+        } else {
             // The newest obsolete mark stays, so that a later pass finds an old mark.
             let obsolete = self.old_marks(now_ms, batch.horizon_ms.max(rule.keep_ms));
             self.head.marks.drain(..obsolete.saturating_sub(1));

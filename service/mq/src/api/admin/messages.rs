@@ -240,7 +240,7 @@ async fn find(messages: &Messages, wanted: &str) -> Result<Option<Message>, ApiE
     let mut queued = queued.map_err(ApiError::internal)?;
     if queued.is_empty() {
         // Some clients' unique IDs also parse as offset IDs.
-        let search = messages.search(None, move |_| [sum].into(), 0, SAME_ID_MAX);
+        let search = messages.search(None, move |_| [sum].into(), 0..=u64::MAX, SAME_ID_MAX);
         queued = search.await.map_err(ApiError::internal)?;
         queued.reverse();
     }

@@ -84,9 +84,10 @@ async fn candidates(
 ) -> io::Result<Vec<Queued>> {
     if let Some(key) = wanted.key.clone() {
         let topic = wanted.topic.as_deref().map(Name::from);
-        let (only, from_ms) = (topic.clone(), period.from_ms.unwrap_or(0));
+        let only = topic.clone();
+        let period_ms = period.from_ms.unwrap_or(0)..=period.to_ms.unwrap_or(u64::MAX);
         let checksums = move |state: &Broker| key_checksums(state, only.as_deref(), &key);
-        return log.search(topic, checksums, from_ms, KEYED_MAX).await;
+        return log.search(topic, checksums, period_ms, KEYED_MAX).await;
     }
     let name = Name::from(wanted.topic.as_deref().unwrap_or_default());
     let queues = log
@@ -130,7 +131,7 @@ async fn search_log(
         let Some(message) = log.message(&topic, queue, offset, place).await? else {
             continue;
         };
-        // The index has only checksums, and its search by key ignores the time.
+        // The index has only checksums, and lacks the times of unsealed messages.
         let has_key = |key: &String| {
             period.includes(message.stored_ms)
                 && produce::keys(&message.properties).any(|it| it == key)

@@ -30,6 +30,7 @@ pub(super) async fn heartbeat(peer: &Peer, request: &Request) -> Outcome {
     if client.is_empty() {
         return Err(invalid("the heartbeat has no clientID"));
     }
+    let access_key = request.optional("AccessKey").map(Name::from);
     let mut rejected = None;
     let sets = [("producerDataSet", false), ("consumerDataSet", true)];
     for (set, is_consumer) in sets {
@@ -48,6 +49,7 @@ pub(super) async fn heartbeat(peer: &Peer, request: &Request) -> Outcome {
                 language: request.command.language.name(),
                 version: request.command.version,
                 heartbeat_ms: peer.messages.now_ms(),
+                access_key: access_key.clone(),
                 consumer: is_consumer.then(|| consumer(&peer.messages, group)),
             };
             let subscriptions = member
