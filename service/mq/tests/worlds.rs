@@ -20,6 +20,10 @@ const QUEUES: u32 = 3;
 const GROUPS: [&str; 2] = ["any order", "in order"];
 /// Name of the group whose consumers commit their own offsets.
 const READERS: &str = "by offsets";
+/// A run has about 120 steps. No node sends checks, so the undecided half messages would keep it
+/// running. They are given up at a step by which all earlier decisions have been applied.
+const LAST_DECISION_STEP: u32 = 70;
+const LAST_CHECK_STEP: u32 = 85;
 
 /// Simulated producers and consumers.
 #[derive(Clone, Default)]
@@ -53,7 +57,7 @@ struct World {
     hurries: bool,
     /// A seeded bug: the leader forgets segments that have retained messages.
     drops_segments: bool,
-    is_set_up: u32,
+    step: u32,
     /// The newest entry that has been observed.
     newest: u64,
     /// The records of each queue. They replace the files of the segments.
@@ -148,11 +152,11 @@ impl Script for World {
     }
 
     fn command(&mut self, random: &mut Random) -> Command {
-        self.is_set_up += 1;
-        match self.is_set_up {
+        self.step += 1;
+        match self.step {
             1 => return Command::Topic(TopicConfig::new("t", QUEUES)),
             2 | 3 => {
-                let nth = self.is_set_up as usize - 2;
+                let nth = self.step as usize - 2;
                 return Command::Group(GroupConfig {
                     is_ordered: nth == 1,
                     // The order check relies on acknowledgements, so the ordered group must have no
@@ -161,8 +165,7 @@ impl Script for World {
                     ..GroupConfig::new(GROUPS[nth])
                 });
             }
-            // No node sends checks, so the half messages that stay undecided must end without them.
-            4 => {
+            LAST_CHECK_STEP => {
                 return Command::Checks(Checks {
                     count_max: 0,
                     ..Checks::default()
@@ -201,12 +204,11 @@ impl Script for World {
                         0 => DeliveryTime::Now,
                         after_ms => DeliveryTime::After(after_ms),
                     },
-                    is_half: random.chance(1, 4),
-                    check_after_s: 600,
+                    is_half: random.chance(1, 4) && self.step < LAST_DECISION_STEP,
                     ..message(&number.to_string())
                 }))
             }
-            6 | 7 if !self.halves.is_empty() => {
+            6 | 7 if !self.halves.is_empty() && self.step < LAST_DECISION_STEP => {
                 let nth = random.below(self.halves.len() as u64) as usize;
                 let (number, place) = self.halves.swap_remove(nth);
                 let commit = random.chance(1, 2);

@@ -218,7 +218,9 @@ impl Run for Restore {
         let data = self.data.display();
         let line = format!(
             "Restored {node} as the only member of a new cluster.\n{settings_note}\n{objects_note}Start it with \
-             `diwan server --data {data}`, and add --host IP to serve clients on other hosts."
+             `diwan server --data {data}`, and add --host IP to serve clients on other hosts.\nIf the \
+             original cluster is still running, add --no-job --no-saga --no-tx, or both will run the \
+             same jobs and transactions."
         );
         println!("{}", describe(&line, (head, total), self.json));
         Ok(ExitCode::SUCCESS)

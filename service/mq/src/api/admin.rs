@@ -229,9 +229,9 @@ async fn put_topic(messages: Messages, call: Call) -> Reply<Empty> {
                 .iter()
                 .all(|log| log.state().lock().has_version_5())
             {
-                let why =
+                let reason =
                     "a topic's own retention time is available after all members are upgraded";
-                return Err(ApiError::new(ErrorCode::Unavailable, why));
+                return Err(ApiError::new(ErrorCode::Unavailable, reason));
             }
             config
                 .attributes

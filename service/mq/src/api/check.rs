@@ -20,7 +20,7 @@ pub(super) async fn run(messages: Messages, mut due: mpsc::UnboundedReceiver<Pos
     while due.recv_many(&mut batch, BATCH_MAX).await > 0 {
         let mut counted = Vec::new();
         for place in batch.drain(..) {
-            match check(&messages, place).await {
+            match check_half_message(&messages, place).await {
                 Ok(true) => counted.push(state::Command::Checked(place)),
                 Ok(false) => {}
                 Err(error) => {
@@ -40,7 +40,7 @@ pub(super) async fn run(messages: Messages, mut due: mpsc::UnboundedReceiver<Pos
 }
 
 /// Sends the check of one half message. Returns whether it counts towards the message's limit.
-async fn check(messages: &Messages, place: Position) -> io::Result<bool> {
+async fn check_half_message(messages: &Messages, place: Position) -> io::Result<bool> {
     let Some(half) = messages.state().lock().half(place).cloned() else {
         return Ok(false);
     };
@@ -63,7 +63,7 @@ async fn check(messages: &Messages, place: Position) -> io::Result<bool> {
         // A remoting producer may be connected to every node. The other nodes therefore send a
         // check only if the previous one was not sent.
         let is_responsible = messages.is_asked_first() || half.unsent_checks > 1;
-        return Ok(is_responsible && send(messages, &producer.link, &message));
+        return Ok(is_responsible && send_check(messages, &producer.link, &message));
     }
     if grpc::recover(messages, &message, half.checks) {
         return Ok(true);
@@ -83,7 +83,7 @@ fn is_abandoned(messages: &Messages, half: &Half) -> bool {
 }
 
 /// Queues a check for a remoting producer. Returns false if its connection cannot accept it.
-fn send(messages: &Messages, producer: &Link, message: &Delivered) -> bool {
+fn send_check(messages: &Messages, producer: &Link, message: &Delivered) -> bool {
     let offset = message.place.offset();
     let id = message.properties.get(key::UNIQUE_ID).unwrap_or_default();
     let offset_id = OffsetId {

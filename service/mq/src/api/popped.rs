@@ -64,8 +64,8 @@ impl Messages {
         let deliveries = match self.change(command).await {
             Ok(CommandResult::Popped(deliveries)) => deliveries,
             Ok(other) => {
-                let why = format!("unexpected result from a pop command: {other:?}");
-                return Err(ChangeError::Read(why));
+                let reason = format!("unexpected result from a pop command: {other:?}");
+                return Err(ChangeError::Read(reason));
             }
             Err(error) => {
                 guard.is_armed = matches!(error, ChangeError::Log(SubmitError::Unknown(_)));
@@ -173,8 +173,8 @@ impl Messages {
                 return Ok(Some(message));
             }
         }
-        let why = "this node has not replicated all messages yet; retry later";
-        Err(io::Error::new(io::ErrorKind::WouldBlock, why))
+        let reason = "this node has not replicated all messages yet; retry later";
+        Err(io::Error::new(io::ErrorKind::WouldBlock, reason))
     }
 
     /// Completes the filtering. The state machine matches only the tag's checksum, which can

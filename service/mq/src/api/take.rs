@@ -128,9 +128,9 @@ impl Messages {
         let mut has_selections = false;
         let command = if filter.is_sql() {
             if !self.state().lock().has_version_4() {
-                let why =
+                let reason =
                     "popping with an SQL92 filter is available after all members are upgraded";
-                return Err(SubmitError::NotDone(why.into()).into());
+                return Err(SubmitError::NotDone(reason.into()).into());
             }
             let selections = self.select(&pop, filter, &mut index_error).await;
             has_selections = !selections.is_empty();

@@ -47,8 +47,8 @@ impl TierOutage {
                 if time_limit == READ_TIMEOUT {
                     self.start();
                 }
-                let why = "the object store is unavailable or slow; retry later";
-                Err(io::Error::new(io::ErrorKind::TimedOut, why))
+                let reason = "the object store is unavailable or slow; retry later";
+                Err(io::Error::new(io::ErrorKind::TimedOut, reason))
             })
     }
 

@@ -31,8 +31,8 @@ impl Messages {
             } else if has_caught_up {
                 return Err(Rejection::NoHalf.into());
             } else if Instant::now() >= deadline {
-                let why = "this node has not caught up with the leader";
-                return Err(SubmitError::NotDone(why.into()).into());
+                let reason = "this node has not caught up with the leader";
+                return Err(SubmitError::NotDone(reason.into()).into());
             }
 
             has_caught_up = self.read().await;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::group::entries;
 use super::position::Name;
-use super::thinning::thin;
+use super::thinning::thin_marks;
 
 /// Granularity of arrival marks, in milliseconds. Arrivals in the same interval share a mark, which
 /// has the time of the last one.
@@ -35,7 +35,7 @@ impl LateArrivals {
             _ => {
                 marks.push_back((offset, now_ms));
                 if may_thin {
-                    thin(marks, now_ms, |(_, time_ms)| time_ms);
+                    thin_marks(marks, now_ms, |(_, time_ms)| time_ms);
                 }
             }
         }

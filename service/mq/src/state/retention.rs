@@ -12,7 +12,7 @@ use super::command::CommandResult;
 use super::position::Name;
 use super::queue::Queue;
 use super::recent::{Recent, Withdrawn};
-use super::thinning::thin;
+use super::thinning::thin_marks;
 use super::topic::TopicConfig;
 
 /// Minimum interval between two marks, in milliseconds. It determines the precision of message
@@ -55,7 +55,7 @@ impl Broker {
         if last.is_none_or(|(ms, _)| ms + MARK_MS <= now_ms) {
             self.head.marks.push_back((now_ms, index));
             if self.has_version_5() {
-                thin(&mut self.head.marks, now_ms, |(time_ms, _)| time_ms);
+                thin_marks(&mut self.head.marks, now_ms, |(time_ms, _)| time_ms);
             }
         }
     }

@@ -58,7 +58,7 @@ pub(crate) fn write(state: &Broker, out: &mut dyn Write) -> io::Result<()> {
     }
     json(WAITING, &state.waiting, out)?;
     json(COPIES, &state.copies, out)?;
-    if state.segments.len() > 0 {
+    if !state.segments.is_empty() {
         json(SEGMENTS, &state.segments, out)?;
     }
     for (segment, runs) in state.unwritten.iter() {

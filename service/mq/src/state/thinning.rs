@@ -13,7 +13,11 @@ const THINNING_INTERVAL: usize = 64;
 
 /// Merges old marks if that is due. `time_ms` selects the time of a mark, and `marks` must be in
 /// time order.
-pub(super) fn thin<T: Copy>(marks: &mut VecDeque<T>, now_ms: u64, time_ms: fn(&mut T) -> &mut u64) {
+pub(super) fn thin_marks<T: Copy>(
+    marks: &mut VecDeque<T>,
+    now_ms: u64,
+    time_ms: fn(&mut T) -> &mut u64,
+) {
     if !marks.len().is_multiple_of(THINNING_INTERVAL) {
         return;
     }
@@ -49,7 +53,7 @@ mod tests {
             for position in 0..20_000 {
                 let now_ms = times_ms[position];
                 marks.push_back((position, now_ms));
-                thin(&mut marks, now_ms, |(_, time_ms)| time_ms);
+                thin_marks(&mut marks, now_ms, |(_, time_ms)| time_ms);
                 times_ms.push(now_ms + 1 + random.below(YEAR_MS / 1_000));
             }
 

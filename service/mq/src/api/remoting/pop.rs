@@ -58,8 +58,8 @@ pub(super) async fn pop(peer: &Peer, request: &Request) -> Outcome {
         id: 0,
     };
     if pop.is_ordered && !messages.state().lock().has_version_5() {
-        let why = "ordered pops are available after all members are upgraded";
-        return Err(Reply::new(response::SERVICE_NOT_AVAILABLE, why));
+        let reason = "ordered pops are available after all members are upgraded";
+        return Err(Reply::new(response::SERVICE_NOT_AVAILABLE, reason));
     }
 
     let wait_ms: u64 = request.number_or("pollTime", 0)?;

@@ -85,8 +85,8 @@ pub(super) async fn resume(messages: &Messages, request: &Request) -> Outcome {
         Err(_) => None,
     };
     let Some(undecided) = found.filter(|message| *message.topic == *UNDECIDED_TOPIC) else {
-        let why = format!("{UNDECIDED_TOPIC} has no message with the offset ID {id}");
-        return Err(Reply::new(response::SYSTEM_ERROR, why));
+        let reason = format!("{UNDECIDED_TOPIC} has no message with the offset ID {id}");
+        return Err(Reply::new(response::SYSTEM_ERROR, reason));
     };
 
     let stored = undecided.message;
