@@ -109,3 +109,34 @@ fn a_workflow_that_discards_later_runs_catches_up_one_at_a_time() {
         assert_eq!(world.state.run(run.id).unwrap().state, RunState::Succeeded);
     }
 }
+
+#[test]
+fn a_pause_holds_the_past_due_times_of_a_workflow_and_a_deletion_cancels_them() {
+    let mut world = World::new(Misfire::DoNothing);
+    world.define("work", Spec::default()).unwrap();
+    let steps = steps(json!([{ "name": "only", "job": "work" }])).into();
+    catch_up(
+        &mut world,
+        Spec {
+            steps,
+            block: Block::DiscardLater,
+            ..Spec::default()
+        },
+    );
+    let runs = world.runs();
+
+    world.apply(Command::Pause("poll".into())).unwrap();
+    world.apply(Command::Begin(runs[0].id)).unwrap();
+    assert_eq!(world.state.job("work").unwrap().runs, 0);
+
+    world.apply(Command::Resume("poll".into())).unwrap();
+    world.apply(Command::Begin(runs[0].id)).unwrap();
+    world.apply(Command::Remove("poll".into())).unwrap();
+    world.succeed(world.state.open_step_runs(runs[0].id)[0].id);
+
+    assert_eq!(
+        world.state.run(runs[0].id).unwrap().state,
+        RunState::Succeeded
+    );
+    assert_eq!(world.state.open(), 0);
+}

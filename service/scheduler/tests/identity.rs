@@ -97,6 +97,8 @@ fn an_import_replaces_only_the_same_job() {
             (7, "renamed", "bank", 0, true),
             // The rehearsal used a wrong time zone.
             (7, "renamed", "bank", 8 * 3_600_000, true),
+            (7, "renamed", "bank", 26 * 3_600_000, true),
+            (7, "renamed", "bank", 27 * 3_600_000, false),
             (7, "report", "shop", 0, false),
             (9, "report", "shop", 0, false),
             (7, "report", "bank", 61_000, false),

@@ -5,6 +5,7 @@ mod catch_up;
 mod changes;
 mod clock;
 mod cron;
+mod deletion;
 mod history;
 mod identity;
 mod migration;

@@ -169,3 +169,43 @@ fn a_job_of_the_last_release_keeps_the_meaning_of_its_long_names() {
     world.apply(Command::Tick).unwrap();
     assert_eq!(world.job().schedule().cron.unwrap(), "0 0 9 ? * MON-FRI");
 }
+
+#[test]
+fn only_a_repeated_import_changes_the_executors_of_imported_jobs() {
+    for (version, second, address, is_accepted) in [
+        (4, job(11, "clean"), "http://c/", false),
+        (4, job(7, "pay"), "http://c/", true),
+        (3, job(11, "clean"), "http://c/", true),
+    ] {
+        let mut world = World::new(Misfire::DoNothing);
+        world.version = version;
+        import(&mut world, &[job(7, "pay"), job(8, "report")], false).unwrap();
+
+        let result = world.apply(Command::Import(Box::new(Import {
+            groups: vec![group(4, "bank", &[address])],
+            jobs: vec![second],
+            renumber: false,
+        })));
+
+        assert_eq!(result.is_ok(), is_accepted, "{result:?}");
+        assert_eq!(
+            world.state.candidates("bank", &[]) == [address],
+            is_accepted
+        );
+    }
+}
+
+#[test]
+fn a_repeated_import_keeps_a_webhook() {
+    let mut world = World::new(Misfire::DoNothing);
+    import(&mut world, &[job(7, "pay")], false).unwrap();
+    let spec = Spec {
+        alarm: Some("receivers".into()),
+        ..job(7, "pay").spec
+    };
+    world.define("pay", spec.clone()).unwrap();
+
+    import(&mut world, &[job(7, "pay")], false).unwrap();
+
+    assert_eq!(*world.state.job("pay").unwrap().spec(), spec);
+}

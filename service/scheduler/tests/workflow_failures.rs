@@ -142,3 +142,62 @@ fn a_late_result_never_overrides_an_operator() {
         }
     }
 }
+
+/// Runs a check with the given result, which an approval examines before a payment.
+fn checked(version: u32, comparison: &str, result: &str) -> Flow {
+    let mut flow = Flow::start(json!([
+        { "name": "check", "job": "work" },
+        { "name": "sign-off", "approval": true, "after": ["check"], "when": { "step": "check", comparison: "MISMATCH" } },
+        { "name": "pay", "job": "work", "after": ["check", "sign-off"] },
+    ]));
+    flow.world.version = version;
+    flow.finish(0, 200, result);
+    flow
+}
+
+#[test]
+fn a_condition_that_a_truncated_result_cannot_decide_fails_its_step() {
+    let filler = "€".repeat(700);
+    let late = format!("{filler}MISMATCH");
+    let early = format!("MISMATCH{filler}");
+
+    for (version, comparison, result, expected) in [
+        (4, "contains", &late, [Failed, Waiting]),
+        (4, "contains", &early, [AwaitingApproval, Waiting]),
+        (4, "not_equals", &late, [AwaitingApproval, Waiting]),
+        (4, "equals", &early, [NotSelected, Running]),
+        (3, "contains", &late, [NotSelected, Running]),
+    ] {
+        assert_eq!(
+            checked(version, comparison, result).states()[1..],
+            expected,
+            "{comparison}"
+        );
+    }
+}
+
+#[test]
+fn only_a_retry_of_the_step_overrides_an_undecided_condition() {
+    let mut flow = checked(4, "contains", &"x".repeat(2_100));
+
+    flow.world.apply(Command::ResumeRun(flow.run)).unwrap();
+    assert_eq!(flow.states()[1..], [Failed, Waiting]);
+
+    flow.act("sign-off", StepAction::Retry).unwrap();
+    assert_eq!(flow.states()[1..], [AwaitingApproval, Waiting]);
+}
+
+#[test]
+fn resuming_a_killed_run_retries_the_killed_step() {
+    let mut flow = Flow::start(json!([
+        { "name": "pay", "job": "work" },
+        { "name": "undo", "job": "work", "after": ["pay"], "when": { "step": "pay", "failed": true } },
+    ]));
+
+    flow.world.apply(Command::KillRun(flow.run)).unwrap();
+    flow.world.apply(Command::ResumeRun(flow.run)).unwrap();
+    assert_eq!(flow.states(), [Running, Waiting]);
+
+    flow.finish(0, 500, "");
+    assert_eq!(flow.states(), [Failed, Running]);
+}

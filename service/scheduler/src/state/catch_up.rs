@@ -24,14 +24,28 @@ impl Scheduler {
             .runs_of(run.job, 0)
             .rev()
             .filter(|other| other.state.is_open());
-        run.is_catch_up || open_runs.take(open_count).any(|other| other.is_catch_up)
+        run.is_catch_up
+            || open_runs
+                .take(open_count)
+                .any(|other| other.is_catch_up && !other.is_orphan)
     }
 
-    /// Dispatches the oldest run of a workflow that may have waited for another one to end.
+    /// Returns whether a workflow's run for a past due time waits until the workflow is resumed.
+    pub(super) fn waits_for_resume(&self, run: &Run) -> bool {
+        run.is_catch_up
+            && run.request_id.is_none()
+            && self.job_of_run(run).is_some_and(|job| job.is_paused)
+    }
+
+    /// Dispatches the oldest run of a workflow that may have waited for another one, or for a resume.
     pub(super) fn wake_waiting_workflow(&self, job: i32, output: &mut Output<Self>) {
-        let waiting = self
-            .runs_of(job, 0)
-            .find(|run| run.state == RunState::Decided && run.has_steps());
+        if !self.has_version_4() {
+            return;
+        }
+
+        let waiting = self.runs_of(job, 0).find(|run| {
+            run.state == RunState::Decided && run.has_steps() && !self.waits_for_resume(run)
+        });
         if let Some(effect) = waiting.and_then(|run| send(run, false)) {
             output.effect(effect);
         }

@@ -1,5 +1,6 @@
 //! Creation of runs: for due times, for manual triggers and for child jobs.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use diwan_log::LogTime;
@@ -160,7 +161,8 @@ impl Scheduler {
         }
         let (spec, changed_ms) = (job.spec(), job.script_ms());
         let taken_back = self.head.taken_back.values();
-        let taken_back = taken_back.filter(|run| run.job == id && run.due_ms == due_ms);
+        let taken_back =
+            taken_back.filter(|run| run.job == id && !run.is_orphan && run.due_ms == due_ms);
         let taken_back: Vec<u64> = taken_back.map(|run| run.id).collect();
         for &run_id in &taken_back {
             self.reinstate(run_id);
@@ -176,7 +178,8 @@ impl Scheduler {
                 again.into_iter().for_each(|effect| output.effect(effect));
             }
         }
-        let is_same = |run: &Arc<Run>| run.due_ms == due_ms && run.request_id.is_none();
+        let is_same =
+            |run: &Arc<Run>| !run.is_orphan && run.due_ms == due_ms && run.request_id.is_none();
         !taken_back.is_empty() || self.runs_of(id, 0).rev().any(is_same)
     }
 
@@ -184,9 +187,16 @@ impl Scheduler {
     /// [`Self::reinstate`].
     pub(super) fn take_back(&mut self, id: i32) {
         let now_ms = self.head.now_ms;
-        let head = &mut self.head;
-        head.taken_back
-            .retain(|_, run| run.due_ms + TAKEN_BACK_MS > now_ms);
+        let has_version_4 = self.has_version_4();
+        self.head.taken_back.retain(|_, run| {
+            let since_ms = if has_version_4 {
+                run.started_ms()
+            } else {
+                run.due_ms
+            };
+            since_ms + TAKEN_BACK_MS > now_ms
+        });
+
         if self
             .jobs
             .get(id)
@@ -298,6 +308,8 @@ impl Scheduler {
                 is_catch_up: new.is_catch_up,
                 was_rejected: false,
                 invocation: None,
+                is_orphan: false,
+                deleted_jobs: BTreeMap::new(),
             };
             let run = Arc::new(run);
             first = first.or(Some(run.id));
@@ -322,7 +334,7 @@ impl Scheduler {
             return Ok(run);
         }
         // Triggers from before version 3 are only in the history of runs.
-        let is_same = |run: &&Arc<Run>| run.request_id == *request_id;
+        let is_same = |run: &&Arc<Run>| !run.is_orphan && run.request_id == *request_id;
         if request_id.is_some()
             && let Some(run) = self.runs_of(id, 0).rev().find(is_same)
         {

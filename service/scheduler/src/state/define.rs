@@ -58,6 +58,9 @@ impl Scheduler {
         }
         self.define(id, spec);
         self.plan(id, output);
+        if paused == Some(false) {
+            self.wake_waiting_workflow(id, output);
+        }
         Ok(id.unsigned_abs().into())
     }
 
@@ -176,6 +179,9 @@ impl Scheduler {
         let id = self.named(name)?.id;
         self.pause(id, is_paused);
         self.plan(id, output);
+        if !is_paused {
+            self.wake_waiting_workflow(id, output);
+        }
         Ok(0)
     }
 
@@ -193,6 +199,8 @@ impl Scheduler {
         self.links.remove(&job);
         if self.has_version_4() {
             self.unlink_child(&job, output);
+            self.unlink_steps(&job);
+            self.cancel_waiting_runs(id, output);
         }
         Ok(0)
     }

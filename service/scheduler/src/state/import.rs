@@ -1,5 +1,6 @@
 //! The atomic import of jobs that keep their IDs.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use diwan_admin::job::ExecutorGroup;
@@ -61,6 +62,7 @@ impl Scheduler {
         let mut import = import.clone();
         if self.has_version_4() {
             self.assign_names(&mut import);
+            self.check_addresses(&import)?;
             self.remove_outdated_links(&import);
         }
 
@@ -86,6 +88,49 @@ impl Scheduler {
         Ok(import.jobs.len() as u64)
     }
 
+    /// Returns whether storing `group` would change the static addresses of its application.
+    pub fn changes_addresses(&self, group: &ExecutorGroup) -> bool {
+        let current = self.head.groups.addresses(&group.app);
+        BTreeSet::from_iter(current) != BTreeSet::from_iter(&group.addresses)
+    }
+
+    /// Rejects an import that would move the jobs of another source to its own executors. An import
+    /// that replaces a job from XXL-JOB comes from the same database, and may change the addresses.
+    fn check_addresses(&self, import: &Import) -> Result<(), Rejection> {
+        let names = BTreeSet::from_iter(import.jobs.iter().map(|job| &*job.name));
+
+        for group in import
+            .groups
+            .iter()
+            .filter(|group| self.changes_addresses(group))
+        {
+            let app = &group.app;
+            let (replaced, others): (Vec<&Job>, Vec<&Job>) = self
+                .jobs
+                .pages()
+                .iter()
+                .filter(|job| job.app() == app)
+                .partition(|job| names.contains(job.name()));
+            if replaced.iter().any(|job| job.is_from_xxl_job()) {
+                continue;
+            }
+
+            let has_addresses = !self.head.groups.addresses(app).is_empty();
+            if let Some(job) = others
+                .iter()
+                .find(|job| has_addresses || job.is_from_xxl_job())
+            {
+                return Err(Rejection::Conflict(format!(
+                    "group {app:?} has other executors here, and the import would move jobs that it \
+                     does not contain, such as {:?}; give the group another appname in XXL-JOB, or \
+                     first set the import's addresses with `diwan job group put`",
+                    job.name()
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Removes the links that an import no longer has, which could form a cycle with its new ones.
     fn remove_outdated_links(&mut self, import: &Import) {
         for new in &import.jobs {
@@ -107,6 +152,13 @@ impl Scheduler {
         let (name, now_ms) = (&*new.name, self.head.now_ms);
         let current = self.job(name);
         let keeps_running = !new.is_paused && current.is_some_and(|job| !job.is_paused);
+
+        let mut spec = new.spec.clone();
+        if self.has_version_4() && spec.alarm.is_none() {
+            // XXL-JOB has no webhooks, so this one was set in Diwan.
+            spec.alarm = current.and_then(|job| job.template.alarm.clone());
+        }
+
         match (current, self.jobs.get(new.id)) {
             (Some(current), _) if current.rare().source_id == Some(new.id) => {}
             (Some(current), _) if current.id != new.id && !renumber => {
@@ -119,6 +171,10 @@ impl Scheduler {
                 return Err(in_use("job", name, new.id, rival.name()));
             }
             (None, None) => {
+                if self.has_version_4() {
+                    self.orphan_runs(new.id);
+                }
+
                 // A deleted job with this ID may have left unfinished runs.
                 let open = self.open_runs_of(new.id, |_| true).len() as u32;
                 self.jobs.insert(Job {
@@ -128,12 +184,7 @@ impl Scheduler {
             }
             _ => {}
         }
-        self.put(
-            name.to_owned(),
-            new.spec.clone(),
-            Some(!keeps_running),
-            output,
-        )?;
+        self.put(name.to_owned(), spec, Some(!keeps_running), output)?;
         let source_id = self.has_version_4().then_some(new.id);
         let job = self.named(name)?;
         let is_new = job.version == 1 && job.runs == 0;

@@ -6,12 +6,18 @@ use super::{Import, ImportedJob, Job, Scheduler};
 
 /// The offsets of all time zones are multiples of this duration.
 const ZONE_STEP_MS: u64 = 15 * 60_000;
+/// The difference between the time zones that are furthest apart, UTC-12 and UTC+14.
+const ZONE_DIFFERENCE_MS_MAX: u64 = 26 * 3_600_000;
 
 impl ImportedJob {
     /// Returns whether neither the application nor the creation time shows that `job` is another
     /// job. An earlier import may have read the time in another zone.
     fn may_replace(&self, job: &Job) -> bool {
-        let is_same_time = |ms: u64| ms.abs_diff(self.created_ms).is_multiple_of(ZONE_STEP_MS);
+        let is_same_time = |ms: u64| {
+            let difference_ms = ms.abs_diff(self.created_ms);
+            difference_ms <= ZONE_DIFFERENCE_MS_MAX && difference_ms.is_multiple_of(ZONE_STEP_MS)
+        };
+
         job.app() == self.spec.app
             && (self.created_ms == 0 || job.created_ms().is_none_or(is_same_time))
     }

@@ -6,6 +6,7 @@ mod clock;
 mod command;
 mod decide;
 mod define;
+mod deletion;
 mod due_times;
 mod executors;
 mod firings;

@@ -91,6 +91,7 @@ impl Scheduler {
 
         let message = run.outcome.as_ref().map_or("", |outcome| &outcome.message);
         match state {
+            _ if run.is_orphan => {}
             RunState::Succeeded => self.follow(&run, &spec.children, output),
             RunState::Unknown => {
                 self.alarm(run.job, ("UNKNOWN", run.due_ms, Some(id)), message, output);
@@ -107,7 +108,7 @@ impl Scheduler {
             self.step_run_ended_late(&run, retry, output);
         }
 
-        if !spec.steps.is_empty() && self.has_version_4() {
+        if !spec.steps.is_empty() {
             self.wake_waiting_workflow(run.job, output);
         }
         self.decide(run.job, output);
@@ -163,7 +164,7 @@ impl Scheduler {
             && let Some(id) = self.head.ended.pop_front()
         {
             if let Some(run) = self.remove_run(id) {
-                if self.has_version_3() && self.jobs.get(run.job).is_some() {
+                if self.has_version_3() && self.job_of_run(&run).is_some() {
                     self.past.set(run.job, self.past.of(run.job).with(&run));
                 }
                 output.ended(Ended {

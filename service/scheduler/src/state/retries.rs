@@ -9,11 +9,15 @@ use super::{AHEAD_MS, Job, OnUnknown, Outcome, Run, RunState, Scheduler, Spec};
 impl Scheduler {
     /// Returns whether a run's job is retried in the cases in which XXL-JOB retries.
     pub(super) fn retries_like_xxl_job(&self, run: &Run) -> bool {
-        self.has_version_4() && self.jobs.get(run.job).is_some_and(Job::has_xxl_rules)
+        self.has_version_4() && self.job_of_run(run).is_some_and(Job::has_xxl_rules)
     }
 
     /// Returns whether a run is retried if it ends in `state`.
     pub(super) fn is_retried(&self, run: &Run, spec: &Spec, state: RunState) -> bool {
+        if run.is_orphan {
+            return false;
+        }
+
         let step_retries = run.step.as_ref().and_then(|step| step.retries);
         let retries = step_retries.unwrap_or(spec.retries);
 

@@ -1,5 +1,6 @@
 //! Runs of jobs and their outcomes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use diwan_admin::job::RunState;
@@ -26,6 +27,12 @@ impl Outcome {
         message.truncate(message.floor_char_boundary(Self::MESSAGE_BYTES_MAX));
         message.shrink_to_fit();
         Self { code, message }
+    }
+
+    /// Returns whether a message is as long as one that [`Self::new`] has cut. The cut also removes
+    /// up to three bytes of an incomplete character.
+    pub(super) fn may_be_truncated(message: &str) -> bool {
+        message.len() >= Self::MESSAGE_BYTES_MAX - 3
     }
 }
 
@@ -124,6 +131,12 @@ pub struct Run {
     /// The part of `spec` that is kept after the run has ended, from log version 4 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) invocation: Option<Box<Invocation>>,
+    /// Whether the run's job was deleted, and another job has taken its ID.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) is_orphan: bool,
+    /// The names and applications of the steps' jobs that were deleted after this run was created.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) deleted_jobs: BTreeMap<String, String>,
 }
 
 impl Run {

@@ -31,7 +31,8 @@ pub(super) const CLOCK_SINCE: u32 = 2;
 pub(super) const VERSION_3: u32 = 3;
 /// From this version on, jobs from XXL-JOB follow its rules for identity and retries, late results
 /// start retries and reach workflows, and catching up ignores the block strategy. In workflows, a
-/// failure excludes later joins, and conditions apply to each shard.
+/// failure excludes later joins, and conditions apply to each shard. Deleting a job cancels its
+/// waiting runs, and its other runs never affect a job that takes its ID or name.
 const VERSION_4: u32 = 4;
 /// Time by which a run is decided before it is due, in milliseconds.
 pub const AHEAD_MS: u64 = 200;
@@ -174,7 +175,7 @@ impl Scheduler {
 
     /// Returns the application whose executor has a run. It is empty if that is no longer known.
     pub fn app_of<'a>(&'a self, run: &'a Run) -> &'a str {
-        let of_job = || self.jobs.get(run.job).map(Job::app);
+        let of_job = || self.job_of_run(run).map(Job::app);
         run.spec
             .as_ref()
             .map(|spec| &*spec.app)

@@ -103,6 +103,7 @@ impl Scheduler {
         self.take_back(id);
         self.named(name)?.start(from_ms, now_ms);
         self.plan(id, output);
+        self.wake_waiting_workflow(id, output);
         Ok(1)
     }
 }

@@ -266,6 +266,12 @@ impl Selection {
             .map(|ms| format!(" from {}", format_time(ms)))
             .unwrap_or_default();
         let Some(name) = self.name else {
+            let names = if action == "resume" && !api.node.json {
+                paused_names(api)?
+            } else {
+                Vec::new()
+            };
+
             return api.post(&["all", action]).json(&AllJobs { from }).print(
                 |result: AllJobsChanged| {
                     let skipped = match result.stopped {
@@ -273,8 +279,9 @@ impl Selection {
                         count => format!(" Skipped {}.", plural(count, "stopped job")),
                     };
                     format!(
-                        "{verb} {}{since}.{skipped}\n",
-                        plural(result.changed, "job")
+                        "{verb} {}{since}.{skipped}\n{}",
+                        plural(result.changed, "job"),
+                        name_lines(&names, result.changed)
                     )
                 },
             );
@@ -288,6 +295,26 @@ impl Selection {
             _ => format!("{verb} job {name}{since}.\n"),
         })
     }
+}
+
+/// Returns the names of the first paused jobs that `resume --all` would start.
+fn paused_names(api: Api<'_>) -> Result<Vec<String>> {
+    const NAMES_MAX: usize = 1_000;
+
+    let query = json!({ "paused": true, "limit": NAMES_MAX });
+    let list: JobList = api.get(&["jobs"]).query(&query).fetch()?;
+
+    let resumable = list.jobs.into_iter().filter(|job| !job.stopped);
+    Ok(resumable.map(|job| job.name).collect())
+}
+
+/// Formats one line per name, and the number of the other jobs among `total`.
+fn name_lines(names: &[String], total: usize) -> String {
+    let mut lines = String::from_iter(names.iter().map(|name| format!("  {}\n", name.cell())));
+    if !names.is_empty() && total > names.len() {
+        lines += &format!("  and {} more\n", total - names.len());
+    }
+    lines
 }
 
 fn scripts(list: ScriptList) -> String {

@@ -14,7 +14,7 @@ use diwan_xxl::Database;
 use super::{ADMIN_BODY_BYTES_MAX, check, check_group, next_times, parse_spec, require_upgrade};
 use crate::api::{ChangeError, Jobs, SUBMIT_TIMEOUT, mail};
 use crate::schedule::Schedule;
-use crate::state::{Command, Import, ImportedJob, Scheduler, Spec};
+use crate::state::{Command, Import, ImportedJob, Job, Scheduler, Spec};
 
 /// Larger IDs would leave too few for new jobs.
 const ID_MAX: i32 = 2_000_000_000;
@@ -82,14 +82,56 @@ fn note_absent_jobs(state: &Scheduler, import: &Import, notes: &mut Vec<String>)
     }
 
     for (app, names) in absent {
-        let mut list = names[..names.len().min(NOTED_JOBS_MAX)].join(", ");
-        if names.len() > NOTED_JOBS_MAX {
-            list = format!("{list} and {} more", names.len() - NOTED_JOBS_MAX);
-        }
+        let list = list_names(&names);
         notes.push(format!(
             "Application {app} keeps jobs that are not in this import: {list}. \
              Delete those that XXL-JOB no longer has."
         ));
+    }
+}
+
+/// Reports the existing applications whose executors an import changes.
+fn note_changed_addresses(state: &Scheduler, import: &Import, notes: &mut Vec<String>) {
+    let imported = BTreeSet::from_iter(import.jobs.iter().map(|job| &*job.name));
+    let jobs = state.jobs();
+    let describe = |addresses: &[String]| match addresses {
+        [] => "its registered executors".to_owned(),
+        addresses => addresses.join(", "),
+    };
+
+    for group in import
+        .groups
+        .iter()
+        .filter(|group| state.changes_addresses(group))
+    {
+        let app = &group.app;
+        let mut names = Vec::from_iter(jobs.iter().filter(|job| job.app() == app).map(Job::name));
+        if names.is_empty() && state.groups().get(app).is_none() {
+            continue;
+        }
+
+        let mut note = format!(
+            "Group {app} changes from {} to {}.",
+            describe(state.groups().addresses(app)),
+            describe(&group.addresses)
+        );
+        names.retain(|name| !imported.contains(name));
+        if !names.is_empty() {
+            note = format!(
+                "{note} This also moves jobs that are not in this import: {}.",
+                list_names(&names)
+            );
+        }
+        notes.push(note);
+    }
+}
+
+fn list_names(names: &[&str]) -> String {
+    let list = names[..names.len().min(NOTED_JOBS_MAX)].join(", ");
+    if names.len() > NOTED_JOBS_MAX {
+        format!("{list} and {} more", names.len() - NOTED_JOBS_MAX)
+    } else {
+        list
     }
 }
 
@@ -177,6 +219,7 @@ fn plan(
     let before = jobs.look(Scheduler::clone);
     before.assign_names(&mut import);
     note_absent_jobs(&before, &import, &mut notes);
+    note_changed_addresses(&before, &import, &mut notes);
 
     let replaced = Vec::from_iter(
         import

@@ -43,8 +43,7 @@ impl Scheduler {
             return run.state.is_open();
         }
 
-        self.jobs
-            .get(run.job)
+        self.job_of_run(run)
             .is_some_and(|job| job.template.block != Block::DiscardLater || job.open == 0)
     }
 

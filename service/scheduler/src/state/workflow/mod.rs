@@ -69,6 +69,10 @@ impl Scheduler {
         let (run, spec) = run
             .and_then(|run| Some((run, run.spec.clone()?)))
             .ok_or(Rejection::NoRun(id))?;
+        if self.waits_for_resume(run) {
+            return Ok(id);
+        }
+
         if spec.block == Block::DiscardLater
             && let Some(other) = self
                 .open_runs_of(run.job, |other| other.state == RunState::Running)
@@ -124,12 +128,35 @@ impl Scheduler {
             }
             for (index, is_selected) in ready {
                 let is_excluded = self.has_version_4() && self.assign_branch(id, index);
-                if is_selected && !is_excluded {
+                let is_undecided = self.has_version_4()
+                    && !is_excluded
+                    && self
+                        .run(id)
+                        .and_then(|run| run.progress.as_ref())
+                        .is_some_and(|progress| progress.is_undecided(index));
+
+                if is_undecided {
+                    self.fail_undecided_step(id, index);
+                } else if is_selected && !is_excluded {
                     self.start_step(id, index, output);
                 } else if let Some(status) = self.step_mut(id, index) {
                     status.state = StepState::NotSelected;
                 }
             }
+        }
+    }
+
+    fn fail_undecided_step(&mut self, id: u64, index: usize) {
+        let now_ms = self.head.now_ms;
+        let reason = format!(
+            "the condition cannot be evaluated, because results are truncated to {} bytes; \
+             retry this step to run it regardless of its condition",
+            Outcome::MESSAGE_BYTES_MAX
+        );
+
+        if let Some(status) = self.step_mut(id, index) {
+            status.finish(StepState::Failed, reason, now_ms);
+            status.needs_operator = true;
         }
     }
 
@@ -155,12 +182,27 @@ impl Scheduler {
         status.starts += 1;
         status.lost_shards.clear();
         status.first_error = None;
+        status.needs_operator = false;
         (status.started_ms, status.ended_ms, status.result) = (Some(now_ms), None, String::new());
         let job = step
             .job
             .as_ref()
             .map(|name| self.job(name).filter(|job| !job.is_workflow()));
+        let deleted_app = step
+            .job
+            .as_ref()
+            .and_then(|name| run.deleted_jobs.get(name));
+        // An operator may create the job again in its application, and then retry the step.
+        let is_deleted = deleted_app.is_some_and(|app| {
+            status.starts == 1 || job.flatten().is_none_or(|job| job.app() != app)
+        });
+
         match (params, job) {
+            _ if is_deleted => {
+                let name = step.job.unwrap_or_default();
+                let reason = format!("job {name:?} was deleted after this run was created");
+                status.finish(StepState::Failed, reason, now_ms);
+            }
             (Err(why), _) => status.finish(StepState::Failed, why.to_owned(), now_ms),
             (Ok(params), None) => {
                 // An approval passes its parameters on as its result.
@@ -171,7 +213,9 @@ impl Scheduler {
                     .iter()
                     .any(|other| other.is_sharded_result && other.result == status.result);
                 let message = format!("step {:?} is waiting for an approval", step.name);
-                self.alarm(workflow, ("APPROVAL", due_ms, Some(id)), &message, output);
+                if !run.is_orphan {
+                    self.alarm(workflow, ("APPROVAL", due_ms, Some(id)), &message, output);
+                }
             }
             (Ok(params), Some(Some(job))) if job.open < OPEN_MAX && !self.is_full() => {
                 let new = NewRun {
@@ -236,6 +280,11 @@ impl Scheduler {
         let now_ms = self.head.now_ms;
         let has_version_4 = self.has_version_4();
         let Some(step) = &run.step else { return };
+        let is_killed_with_workflow = run.state == RunState::Killed
+            && self
+                .run(step.run)
+                .is_some_and(|workflow| workflow.state == RunState::Killed);
+
         let Some(status) = self.step_mut(step.run, step.index) else {
             return;
         };
@@ -243,6 +292,7 @@ impl Scheduler {
             status.run = retry;
             return;
         }
+        status.needs_operator |= has_version_4 && is_killed_with_workflow;
         status.record(run, now_ms, has_version_4);
         self.advance(step.run, output);
     }

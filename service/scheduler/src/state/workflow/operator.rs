@@ -122,7 +122,11 @@ impl Scheduler {
                 }
                 StepAction::Reject => status.finish(StepState::Failed, note.clone(), now_ms),
                 StepAction::Skip => status.finish(StepState::Skipped, result, now_ms),
-                StepAction::Retry => status.state = StepState::Waiting,
+                StepAction::Retry => {
+                    // Only an undecided condition fails a step that has never started.
+                    status.ignores_condition |= status.starts == 0;
+                    status.state = StepState::Waiting;
+                }
             }
             status.note = note;
         }

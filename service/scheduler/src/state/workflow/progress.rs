@@ -10,7 +10,7 @@ use super::branches::Branch;
 use super::graph::positions;
 use super::template::{self, DUE, INPUT, Part};
 use crate::state::job::is_default;
-use crate::state::{Run, RunState};
+use crate::state::{Outcome, Run, RunState};
 
 /// Maximum size of the parameters of a step.
 const PARAMS_BYTES_MAX: usize = 64 << 10;
@@ -70,6 +70,12 @@ pub struct StepProgress {
     pub(super) is_sharded_result: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) branch: Branch,
+    /// Whether no later step may handle the failure, because it is not that of the step's job.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) needs_operator: bool,
+    /// Whether an operator has chosen to run the step although its condition is undecided.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) ignores_condition: bool,
 }
 
 impl StepProgress {
@@ -123,22 +129,61 @@ impl StepProgress {
         matches!(self.state, StepState::Succeeded | StepState::Skipped)
     }
 
-    fn satisfies(&self, when: &StepCondition) -> bool {
-        let has_state = if when.failed {
+    fn has_state_for(&self, when: &StepCondition) -> bool {
+        if when.failed {
             self.state == StepState::Failed
         } else {
             self.has_passed()
-        };
+        }
+    }
 
-        let results: Vec<String> = if self.is_sharded_result {
+    /// Returns the result of each shard.
+    fn messages(&self) -> Vec<String> {
+        if self.is_sharded_result {
             serde_json::from_str(&self.result).unwrap_or_default()
         } else {
             vec![self.result.clone()]
+        }
+    }
+
+    /// Returns whether a condition depends on the part of a result that may have been cut off.
+    fn leaves_undecided(&self, when: &StepCondition) -> bool {
+        let results = self.messages();
+        let is_truncated = |result: &String| Outcome::may_be_truncated(result);
+        if !self.has_state_for(when) || !results.iter().any(is_truncated) {
+            return false;
+        }
+
+        // Each comparison is true, false, or `None` if it is undecided.
+        let all_equal = |text: &String| {
+            let may_equal = |result: &String| {
+                result == text || is_truncated(result) && text.starts_with(result.as_str())
+            };
+            (!results.iter().all(may_equal)).then_some(false)
         };
+        let any_contains = |text: &String| {
+            results
+                .iter()
+                .any(|result| result.contains(text))
+                .then_some(true)
+        };
+        let comparisons = [
+            when.equals.as_ref().map_or(Some(true), all_equal),
+            when.not_equals
+                .as_ref()
+                .map_or(Some(true), |text| all_equal(text).map(|is_equal| !is_equal)),
+            when.contains.as_ref().map_or(Some(true), any_contains),
+        ];
+
+        comparisons.contains(&None) && !comparisons.contains(&Some(false))
+    }
+
+    fn satisfies(&self, when: &StepCondition) -> bool {
+        let results = self.messages();
         let all_equal = |text: &String| results.iter().all(|result| result == text);
         let any_contains = |text: &String| results.iter().any(|result| result.contains(text));
 
-        has_state
+        self.has_state_for(when)
             && when.equals.as_ref().is_none_or(all_equal)
             && !when.not_equals.as_ref().is_some_and(all_equal)
             && when.contains.as_ref().is_none_or(any_contains)
@@ -154,10 +199,22 @@ impl Progress {
         match status.state {
             StepState::Unknown => true,
             StepState::Failed => {
-                !conditions.any(|when| when.step == *name && status.satisfies(when))
+                status.needs_operator
+                    || !conditions.any(|when| when.step == *name && status.satisfies(when))
             }
             _ => false,
         }
+    }
+
+    /// Returns whether a truncated result leaves the condition of a ready step undecided.
+    pub(super) fn is_undecided(&self, index: usize) -> bool {
+        let Some(when) = &self.steps[index].when else {
+            return false;
+        };
+
+        let mut all = self.steps.iter().zip(&self.states);
+        !self.states[index].ignores_condition
+            && all.any(|(step, status)| step.name == when.step && status.leaves_undecided(when))
     }
 
     pub(super) fn is_active(&self) -> bool {
@@ -186,7 +243,9 @@ impl Progress {
                 return None;
             }
             let permits = |(name, other): (&String, usize)| match &step.when {
-                Some(when) if when.step == *name => self.states[other].satisfies(when),
+                Some(when) if when.step == *name => {
+                    self.states[index].ignores_condition || self.states[other].satisfies(when)
+                }
                 _ => self.states[other].state != StepState::Failed,
             };
             let has_run =
