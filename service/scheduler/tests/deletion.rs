@@ -63,9 +63,25 @@ fn a_waiting_retry_is_cancelled_from_version_4_on() {
 }
 
 #[test]
-fn a_run_that_was_in_flight_keeps_its_result() {
+fn a_triggered_run_is_still_sent() {
     let mut world = World::new(Misfire::DoNothing);
     let run = world.trigger("poll");
+
+    delete(&mut world, "poll");
+
+    assert!(world.state.to_send(run).is_some());
+}
+
+#[test]
+fn a_retry_that_was_in_flight_keeps_its_result() {
+    let mut world = World::new(Misfire::DoNothing);
+    world.set(Spec {
+        retries: 1,
+        ..Spec::default()
+    });
+    let first = world.trigger("poll");
+    world.end(first, 500);
+    let run = first + 1;
     delete(&mut world, "poll");
 
     world.succeed(run);

@@ -99,7 +99,7 @@ pub enum Command {
     ChangeStep(Box<StepChange>),
     /// Retries the failed steps of a workflow's run, and continues it. Needs log version 3.
     ResumeRun(u64),
-    /// Deletes a job. From log version 4 on, this cancels its runs that have not started.
+    /// Deletes a job. From log version 4 on, this cancels its waiting retries, steps and past due times.
     Remove(String),
     /// Pauses a job's schedule until it is resumed.
     Pause(String),

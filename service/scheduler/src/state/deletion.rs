@@ -10,11 +10,15 @@ impl Scheduler {
         self.jobs.get(run.job).filter(|_| !run.is_orphan)
     }
 
-    /// Cancels the runs of a deleted job that have not started.
+    /// Cancels the runs of a deleted job that have not started. A first attempt that is already due
+    /// stays, because a client may delete a job right after it has triggered it.
     pub(super) fn cancel_waiting_runs(&mut self, job: i32, output: &mut Output<Self>) {
         let now_ms = self.head.now_ms;
+        let is_due = |run: &Run| {
+            run.attempt == 1 && run.due_ms <= now_ms && run.step.is_none() && !run.is_catch_up
+        };
 
-        for id in self.open_runs_of(job, |run| run.state == RunState::Decided) {
+        for id in self.open_runs_of(job, |run| run.state == RunState::Decided && !is_due(run)) {
             if self.run(id).is_some_and(|run| run.step.is_some()) {
                 // The workflow needs a result for its step.
                 let outcome = Outcome::new(500, "the job was deleted".to_owned());
