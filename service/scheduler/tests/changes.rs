@@ -35,10 +35,6 @@ fn a_change_takes_back_what_is_not_due_yet() {
     assert_eq!(world.dues(), [5, 20], "a pause misses nothing");
     world.sleep(49_900);
     assert_eq!(world.dues(), [5, 20, 25]);
-
-    for run in &world.runs()[..2] {
-        world.succeed(run.id);
-    }
     world.apply(Command::Remove("poll".into())).unwrap();
     assert_eq!(world.dues(), [5, 20]);
 }
