@@ -253,7 +253,8 @@ impl Script for World {
                 tags: Vec::new(),
                 hide_ms: 1_000 + random.below(10_000),
                 renews: false,
-                from_first: false,
+                // After a clock jump of an hour, a new group would start at the end of a queue.
+                from_first: true,
                 attempt: 0,
                 is_ordered: false,
                 id: self.next_pop_id(),
@@ -402,14 +403,14 @@ impl Script for World {
             {
                 let offset = progress.offset.unwrap_or(0);
                 let is_done = |offset: u64| self.done.contains(&(nth, queue, offset));
-                let open = (0..offset).filter(|offset| !is_done(*offset)).count();
+                let open: Vec<_> = (0..offset).filter(|offset| !is_done(*offset)).collect();
                 let dead = state.topic(&format!("%DLQ%{name}"));
                 let dead = dead
                     .and_then(|topic| topic.queue(0))
                     .map_or(0, |queue| queue.next());
-                if open as u64 > dead {
+                if open.len() as u64 > dead {
                     return Err(format!(
-                        "{name} has passed over {open} messages of queue {queue}, {dead} are dead letters"
+                        "{name} has passed over the offsets {open:?} of queue {queue}, {dead} are dead letters"
                     ));
                 }
             }

@@ -224,14 +224,12 @@ async fn put_topic(messages: Messages, call: Call) -> Reply<Empty> {
         Some(0) => drop(config.attributes.remove(RETENTION_ATTRIBUTE)),
         Some(hours) => {
             // An upgrade in progress would still delete the messages after `mq.keep_hours`.
-            if !messages
-                .all()
-                .iter()
-                .all(|log| log.state().lock().has_version_5())
-            {
-                let reason =
-                    "a topic's own retention time is available after all members are upgraded";
-                return Err(ApiError::new(ErrorCode::Unavailable, reason));
+            for log in messages.all() {
+                if !log.wait_for_version_5().await {
+                    let reason =
+                        "a topic's own retention time is available after all members are upgraded";
+                    return Err(ApiError::new(ErrorCode::Unavailable, reason));
+                }
             }
             config
                 .attributes

@@ -18,6 +18,7 @@ mod grpc;
 mod index;
 mod lag;
 mod leader;
+mod log_version;
 mod logs;
 mod message;
 mod offsets;

@@ -57,7 +57,7 @@ pub(super) async fn pop(peer: &Peer, request: &Request) -> Outcome {
         is_ordered: request.number_or("order", false)?,
         id: 0,
     };
-    if pop.is_ordered && !messages.state().lock().has_version_5() {
+    if pop.is_ordered && !messages.wait_for_version_5().await {
         let reason = "ordered pops are available after all members are upgraded";
         return Err(Reply::new(response::SERVICE_NOT_AVAILABLE, reason));
     }

@@ -203,7 +203,7 @@ pub(super) async fn delete_group(messages: &Messages, request: &Request) -> Outc
     // RocketMQ 4 calls the field `removeOffset`.
     let removes_offsets =
         request.number_or("cleanOffset", false)? || request.number_or("removeOffset", false)?;
-    let command = if removes_offsets || !messages.state().lock().has_version_5() {
+    let command = if removes_offsets || !messages.wait_for_version_5().await {
         Command::DeleteGroup(name)
     } else {
         Command::DeleteGroupKeepingOffsets(name)
