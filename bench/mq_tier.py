@@ -29,6 +29,8 @@ PULL_MESSAGE = 11
 POP_MESSAGE = 200050
 MESSAGES_PER_SEND = 64
 MESSAGES_PER_READ = 32
+# The pop consumer acknowledges nothing, and a queue has at most this many messages in flight.
+POPPED_MESSAGES_MAX = 20_000
 RESPONSE_FLAG = 1
 # These messages follow the measured ones, so that all measured ones are sealed.
 TRAILING_BYTES = 100 << 20
@@ -141,9 +143,9 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="mq-tier-") as work:
         node = Node(options.diwan, work, settings, roles=["mq"], ports=[ports["broker"]], env=ENVIRONMENT)
         with node:
-            messages = fill(node, Client(ports["broker"]), options)
+            stored = fill(node, Client(ports["broker"]), options)
 
-        for name, read in (("pull", Client.pull), ("pop", Client.pop)):
+        for name, read, messages in (("pull", Client.pull, stored), ("pop", Client.pop, min(stored, POPPED_MESSAGES_MAX))):
             # The restart empties the caches.
             with node:
                 reads_before = count_reads()
