@@ -15,24 +15,29 @@ use crate::support::remoting::Client;
 
 const HALF: &str = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}shop\u{2}";
 const PRODUCER: &[u8] = br#"{"clientID":"c","producerDataSet":[{"groupName":"shop"}]}"#;
+const SQL_FILTER: [(&str, &str); 3] = [
+    ("consumerGroup", "filtering"),
+    ("expType", "SQL92"),
+    ("exp", "a IS NULL"),
+];
 const SETTINGS: &str = "transaction_check_after_ms = 100\ntransaction_check_every_ms = 100\n\
                         [wal]\nsegment_bytes = 16777216\n";
 
-/// A node whose only segment file is unavailable. The segment holds one half message.
+/// A node whose only segment file is unavailable. The segment holds one message of `orders`.
 struct Outage {
     queue: Queue,
-    half_offset: String,
+    log_offset: String,
     file: PathBuf,
     hidden_file: PathBuf,
 }
 
 impl Outage {
-    fn start(root: &Path) -> Self {
+    fn start(root: &Path, properties: &str) -> Self {
         let mut queue = start_with(root, SETTINGS);
         queue.wait_for_current_version();
         queue.mq(&["topic", "put", "orders", "--queues", "1"]);
         let mut client = queue.connect();
-        let half_offset = send(&mut client, &[("i", HALF)], b"unreadable");
+        let log_offset = send(&mut client, &[("i", properties)], b"unreadable");
 
         // The second seal lets the node delete the log entries of the first segment.
         for _ in 0..40 {
@@ -54,7 +59,7 @@ impl Outage {
         queue.node.wait_for_ok("GET /mq/v1/topics", "");
         Self {
             queue,
-            half_offset,
+            log_offset,
             file,
             hidden_file,
         }
@@ -106,7 +111,7 @@ fn pop_next(client: &mut Client, fields: &[(&'static str, &str)]) -> (String, i3
 #[test]
 fn an_unreadable_message_spends_no_check_or_attempt_and_blocks_no_other() {
     let root = tempfile::tempdir().unwrap();
-    let outage = Outage::start(root.path());
+    let outage = Outage::start(root.path(), HALF);
     let queue = &outage.queue;
 
     let mut producer = queue.connect();
@@ -117,18 +122,13 @@ fn an_unreadable_message_spends_no_check_or_attempt_and_blocks_no_other() {
         0
     );
 
-    let (committed, _) = producer.ask(code::END_TRANSACTION, &commit(&outage.half_offset), b"");
+    let (committed, _) = producer.ask(code::END_TRANSACTION, &commit(&outage.log_offset), b"");
     assert_eq!(committed.code, 0, "{:?}", committed.remark);
     send(&mut producer, &[("i", "")], b"readable");
 
     let mut consumer = queue.connect();
     let plain = with(&pop("600000"), &[("pollTime", "100")]);
-    let sql = [
-        ("consumerGroup", "filtering"),
-        ("expType", "SQL92"),
-        ("exp", "a IS NULL"),
-    ];
-    let filtered = with(&plain, &sql);
+    let filtered = with(&plain, &SQL_FILTER);
     for (group, fields) in [("popping", &plain), ("filtering", &filtered)] {
         queue.mq(&["group", "put", group, "--retries-max", "0"]);
         assert_eq!(pop_next(&mut consumer, fields), ("readable".into(), 0));
@@ -141,6 +141,25 @@ fn an_unreadable_message_spends_no_check_or_attempt_and_blocks_no_other() {
     outage.end();
     for fields in [&plain, &filtered] {
         assert_eq!(pop_next(&mut consumer, fields), ("unreadable".into(), 0));
+    }
+}
+
+#[test]
+fn an_unreadable_index_blocks_no_newer_message() {
+    let root = tempfile::tempdir().unwrap();
+    let outage = Outage::start(root.path(), "");
+    let mut client = outage.queue.connect();
+    send(&mut client, &[("i", "")], b"readable");
+
+    let plain = with(&pop("600000"), &[("pollTime", "100")]);
+    let filtered = with(&plain, &SQL_FILTER);
+    for fields in [&plain, &filtered] {
+        assert_eq!(pop_next(&mut client, fields), ("readable".into(), 0));
+    }
+
+    outage.end();
+    for fields in [&plain, &filtered] {
+        assert_eq!(pop_next(&mut client, fields), ("unreadable".into(), 0));
     }
 }
 

@@ -7,6 +7,7 @@ mod groups;
 mod log;
 mod messages;
 mod mixed;
+mod postponed;
 mod release;
 mod retention;
 mod sealing;

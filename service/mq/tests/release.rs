@@ -6,6 +6,7 @@ use crate::groups::{HIDDEN_MS, group, pop};
 use crate::log::{Log, message};
 
 const BACKOFF_MAX_MS: u64 = 30_000;
+const REPORT_TIMEOUT_MS: u64 = 5_000;
 
 fn log_with(version: u32, group: Command, bodies: &[&str]) -> Log {
     let mut log = Log::at_version(version);
@@ -50,6 +51,31 @@ fn only_attempts_that_were_sent_lead_to_a_dead_letter() {
 
         assert_eq!(log.popped(9), []);
         assert_eq!(log.bodies("%DLQ%g", 0), ["a"]);
+    }
+}
+
+#[test]
+fn an_attempt_counts_only_if_its_node_or_its_consumer_has_reported_it() {
+    for is_ordered in [false, true] {
+        let mut log = log_with(5, group(2, is_ordered), &["a"]);
+
+        // The node crashes after each of these pops.
+        for id in 1..=5 {
+            assert_eq!(attempts(&log.pop(Pop { id, ..pop(9) })), [(0, 1)]);
+            log.restore();
+            log.wait(HIDDEN_MS + REPORT_TIMEOUT_MS);
+        }
+
+        let reported_late = log.pop(Pop { id: 6, ..pop(9) });
+        log.wait(HIDDEN_MS + 1);
+        assert_eq!(log.pop(pop(9)), []);
+        log.apply(release(6, &reported_late));
+
+        let returned = log.pop(Pop { id: 7, ..pop(9) });
+        assert_eq!(attempts(&returned), [(0, 2)]);
+        let receipt = log.receipt("g", &returned[0]);
+        log.apply_all(&[Command::Hide { receipt, ms: 0 }, release(7, &returned)]);
+        assert_eq!(attempts(&log.pop(pop(9))), [(0, 3)]);
     }
 }
 

@@ -222,7 +222,10 @@ impl Log {
         let state = self.state.lock().frozen();
         let queue = state.topic("t").unwrap().queue(number).unwrap();
         let progress = state.group(group).and_then(|it| it.progress("t", number));
-        if let Some(from) = progress.and_then(|progress| progress.to_load(queue, 1)) {
+        let now_ms = state.timeout_ms(self.now_ms);
+        let from =
+            progress.and_then(|it| it.postponed_to_load(queue, now_ms).or(it.to_load(queue, 1)));
+        if let Some(from) = from {
             let records = self
                 .segments
                 .reader(&state)

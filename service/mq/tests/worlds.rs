@@ -9,7 +9,7 @@ use std::sync::Arc;
 use diwan_log::LogTime;
 use diwan_mq::state::{
     Broker, Checks, Command, CommandResult, DeliveryTime, GroupConfig, Load, Object, Pop, Position,
-    Put, Receipt, Record, Records, Release, TopicConfig, Unique, VERSION,
+    Postpone, Put, Receipt, Record, Records, Release, TopicConfig, Unique, VERSION,
 };
 use diwan_sim::Random;
 use diwan_sim::service::{Script, live};
@@ -106,7 +106,18 @@ impl World {
         for (name, group) in state.groups() {
             for (_, number, progress) in group.all().filter(|(topic, ..)| ***topic == *"t") {
                 let queue = state.topic("t").unwrap().queue(number).unwrap();
-                if let Some(from) = progress.to_load(queue, 1) {
+                let postponed = progress.postponed_to_load(queue, state.timeout_ms(self.now_ms));
+                if let Some(from) = postponed.or(progress.to_load(queue, 1)) {
+                    // Every third read of an index fails.
+                    if (self.newest + from).is_multiple_of(3) {
+                        self.storage.push(Command::Postpone(Postpone {
+                            group: name.clone(),
+                            topic: "t".into(),
+                            queue: number,
+                            offset: from,
+                        }));
+                        continue;
+                    }
                     let run = queue.run_at(from).unwrap();
                     self.storage.push(Command::Load(Load {
                         group: name.clone(),

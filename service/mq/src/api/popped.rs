@@ -1,14 +1,14 @@
 //! Reads the messages that a pop was assigned, and releases those that cannot be sent.
 //!
-//! The log counts a delivery attempt when it assigns a message. If the node then fails to send the
-//! message, the attempt must be undone, or an outage would turn messages into dead letters.
+//! A delivery attempt counts only after the node has reported that it sent the message. Otherwise an
+//! outage or a crash would turn messages into dead letters.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
 use diwan_service_host::SubmitError;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::deliver::Delivered;
 use super::filter::Filter;
@@ -18,6 +18,9 @@ use crate::state::{Command, CommandResult, Delivery, Pop, Release};
 
 /// Time for which a release is repeated while the log has no leader.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(600);
+/// Longest time between sending a message and reporting it. Most messages are acknowledged
+/// meanwhile, and then need no report.
+const REPORT_DELAY: Duration = Duration::from_millis(500);
 
 /// The result of one pop command.
 #[derive(Default)]
@@ -39,7 +42,7 @@ impl Drop for ReleaseGuard<'_> {
     fn drop(&mut self) {
         if self.is_armed {
             (self.on_lost)();
-            self.messages.release(self.pop, Vec::new());
+            self.messages.release(self.pop, &[]);
         }
     }
 }
@@ -74,19 +77,43 @@ impl Messages {
         };
         let popped = self.read_deliveries(pop, filter, deliveries).await?;
 
-        if let Some(error) = &popped.read_error {
-            if !self.state().lock().has_version_5() {
-                return Err(error.clone());
-            }
-            let sent = popped.messages.iter().map(|(delivery, _)| delivery.receipt);
-            self.release(pop, sent.collect());
+        let sent = popped.messages.iter().map(|(delivery, _)| delivery.clone());
+        let sent: Vec<Delivery> = sent.collect();
+        match &popped.read_error {
+            Some(error) if !self.state().lock().has_version_5() => return Err(error.clone()),
+            Some(_) => self.release(pop, &sent),
+            None if sent.is_empty() => {}
+            None => self.report_later(pop.clone(), sent),
         }
         guard.is_armed = false;
         Ok(popped)
     }
 
-    /// Releases the messages of a pop in the background, except those with the receipts `sent`.
-    fn release(&self, pop: &Pop, sent: Vec<u64>) {
+    /// Reports the messages `sent`, unless the consumer acknowledges them soon.
+    fn report_later(&self, pop: Pop, sent: Vec<Delivery>) {
+        let messages = self.clone();
+        tokio::spawn(async move {
+            sleep(REPORT_DELAY.min(Duration::from_millis(pop.hide_ms / 2))).await;
+            if !messages.are_acknowledged(&pop, &sent) {
+                messages.release(&pop, &sent);
+            }
+        });
+    }
+
+    fn are_acknowledged(&self, pop: &Pop, sent: &[Delivery]) -> bool {
+        let state = self.state().lock();
+        let Some(group) = state.group(&pop.group) else {
+            return false;
+        };
+
+        sent.iter().all(|delivery| {
+            let progress = group.progress(&topic_of(pop, delivery), delivery.queue);
+            progress.is_some_and(|progress| progress.is_acknowledged(delivery.offset))
+        })
+    }
+
+    /// Reports the messages `sent` in the background, and releases the pop's other messages.
+    fn release(&self, pop: &Pop, sent: &[Delivery]) {
         // A request can be dropped while its runtime shuts down.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;
@@ -95,14 +122,14 @@ impl Messages {
             group: pop.group.clone(),
             topic: pop.topic.clone(),
             pop: pop.id,
-            sent,
+            sent: sent.iter().map(|delivery| delivery.receipt).collect(),
         });
 
         let messages = self.clone();
         runtime.spawn(async move {
             let host = &messages.0.host;
             if let Err(error) = host.submit_repeatedly(release, RELEASE_TIMEOUT).await {
-                tracing::warn!(%error, "cannot release messages that were not sent; their attempt counts");
+                tracing::warn!(%error, "cannot report the outcome of a pop; its attempt is repeated");
             }
         });
     }
@@ -114,7 +141,7 @@ impl Messages {
         deliveries: Vec<Delivery>,
     ) -> Result<Popped, ChangeError> {
         let started = Instant::now();
-        let is_ordered = pop.is_ordered || self.is_ordered_group(&pop.group);
+        let is_ordered = self.is_ordered(pop);
         let mut popped = Popped::default();
         let mut unwanted = Vec::new();
         let mut blocked_queues = BTreeSet::new();
@@ -150,11 +177,11 @@ impl Messages {
         Ok(popped)
     }
 
-    fn is_ordered_group(&self, group: &str) -> bool {
+    /// Returns whether the consumer or its group requires ordered delivery.
+    pub(super) fn is_ordered(&self, pop: &Pop) -> bool {
         let state = self.state().lock();
-        state
-            .group(group)
-            .is_some_and(|group| group.config.is_ordered)
+        let group = state.group(&pop.group);
+        pop.is_ordered || group.is_some_and(|group| group.config.is_ordered)
     }
 
     /// Reads an assigned message. Returns `None` if it has been deleted.

@@ -1,12 +1,32 @@
 //! Prepares a pop of sealed messages, whose records the state machine does not have.
 
+use std::io;
+
 use super::{ChangeError, Messages};
-use crate::state::{Broker, Command, Load, Location, Pop, Position, retry_topic};
+use crate::state::{Broker, Command, Load, Location, Pop, Position, Postpone, retry_topic};
 
 /// Number of records that one command loads.
 const LOAD_RECORDS: usize = 512;
 /// Maximum number of loads, and of trial reads, before one pop.
 const QUEUES_MAX: usize = 8;
+
+/// The queues whose index could not be read for a pop.
+#[derive(Default)]
+pub(super) struct UnreadableIndexes {
+    /// Each queue with the offset from which it is unreadable.
+    offsets: Vec<(u32, u64)>,
+    /// The reason for the first failure.
+    pub(super) error: Option<ChangeError>,
+}
+
+impl UnreadableIndexes {
+    pub(super) fn add(&mut self, queue: u32, offset: u64, error: io::Error) {
+        if !self.offsets.contains(&(queue, offset)) {
+            self.offsets.push((queue, offset));
+        }
+        self.error.get_or_insert_with(|| error.into());
+    }
+}
 
 /// Returns the queues of the topic from which `pop` may take messages. The first one varies, so
 /// that no queue is starved.
@@ -38,11 +58,11 @@ impl Messages {
     }
 
     /// Loads the sealed records that `pop` needs. Returns whether there were any. A queue whose
-    /// records are unreadable is left out, and `index_error` receives the reason.
+    /// records are unreadable is added to `unreadable`.
     pub(super) async fn read_ahead(
         &self,
         pop: &Pop,
-        index_error: &mut Option<ChangeError>,
+        unreadable: &mut UnreadableIndexes,
     ) -> Result<bool, ChangeError> {
         if self.state().lock().sealed() == 0 {
             return Ok(false);
@@ -53,7 +73,7 @@ impl Messages {
             let records = match self.records(&pop.topic, queue, from, LOAD_RECORDS).await {
                 Ok(records) => records,
                 Err(error) => {
-                    index_error.get_or_insert_with(|| error.into());
+                    unreadable.add(queue, from, error);
                     continue;
                 }
             };
@@ -84,13 +104,42 @@ impl Messages {
         Ok(has_loads)
     }
 
+    /// Lets an unordered group pass over the `unreadable` messages. Returns whether it has tried.
+    pub(super) async fn postpone(
+        &self,
+        pop: &Pop,
+        unreadable: &UnreadableIndexes,
+    ) -> Result<bool, ChangeError> {
+        if unreadable.offsets.is_empty()
+            || self.is_ordered(pop)
+            || !self.state().lock().has_version_5()
+        {
+            return Ok(false);
+        }
+
+        let commands = unreadable.offsets.iter().map(|&(queue, offset)| {
+            Command::Postpone(Postpone {
+                group: pop.group.clone(),
+                topic: pop.topic.clone(),
+                queue,
+                offset,
+            })
+        });
+        self.change_all(commands.collect()).await?;
+        self.read().await;
+        Ok(true)
+    }
+
     /// Returns the queue, segment and first offset of each load that `pop` needs.
     fn to_load(&self, pop: &Pop) -> Vec<(u32, u64, u64)> {
         let state = self.state().lock();
+        let now_ms = state.timeout_ms(self.now_ms());
+
         let loads = rotated_queues(&state, pop).filter_map(|number| {
             let queue = state.topic(&pop.topic)?.queue(number)?;
             let progress = state.group(&pop.group)?.progress(&pop.topic, number)?;
-            let from = progress.to_load(queue, pop.count)?;
+            let postponed = progress.postponed_to_load(queue, now_ms);
+            let from = postponed.or_else(|| progress.to_load(queue, pop.count))?;
             Some((number, queue.run_at(from)?.segment, from))
         });
         loads.take(QUEUES_MAX).collect()

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep_until};
 use super::deliver::Delivered;
 use super::filter::Filter;
 use super::popped::Popped;
+use super::read_ahead::UnreadableIndexes;
 use super::{ChangeError, Messages, PAUSE};
 use crate::state::{Command, Delivery, Name, Pop, READABLE, Receipt, Rejection, retry_topic};
 
@@ -40,7 +41,8 @@ pub(super) fn receipt(pop: &Pop, delivery: &Delivery) -> Receipt {
 /// The outcome of one pop command and its preparation.
 struct Round {
     popped: Popped,
-    /// Whether records were loaded or a filter was evaluated, so that the next pop gets further.
+    /// Whether records were loaded or postponed, or a filter was evaluated, so that the next pop gets
+    /// further.
     has_advanced: bool,
     needs_start_offsets: bool,
     /// The reason why one of the queues could not take part.
@@ -91,7 +93,8 @@ impl Messages {
                 // sealed records can be loaded, only after that.
                 let is_starting = mem::take(&mut is_first) && round.needs_start_offsets;
                 let has_released = round.popped.read_error.is_some();
-                read_error = round.popped.read_error.or(read_error);
+                let index_error = round.index_error.clone();
+                read_error = round.popped.read_error.or(index_error).or(read_error);
                 if is_starting {
                     continue;
                 } else if !round.has_advanced && !has_released {
@@ -122,8 +125,8 @@ impl Messages {
             ..pop.clone()
         };
         let has_backlog = self.has_sealed_backlog(&pop);
-        let mut index_error = None;
-        let has_loaded = self.read_ahead(&pop, &mut index_error).await?;
+        let mut unreadable = UnreadableIndexes::default();
+        let has_loaded = self.read_ahead(&pop, &mut unreadable).await?;
 
         let mut has_selections = false;
         let command = if filter.is_sql() {
@@ -132,13 +135,14 @@ impl Messages {
                     "popping with an SQL92 filter is available after all members are upgraded";
                 return Err(SubmitError::NotDone(reason.into()).into());
             }
-            let selections = self.select(&pop, filter, &mut index_error).await;
+            let selections = self.select(&pop, filter, &mut unreadable).await;
             has_selections = !selections.is_empty();
             Command::PopSelected(pop.clone(), selections)
         } else {
             Command::Pop(pop.clone())
         };
 
+        let has_postponed = self.postpone(&pop, &unreadable).await?;
         let popped = self.pop_and_read(command, &pop, filter, on_lost).await?;
         if popped.messages.is_empty() && (filter.is_sql() || has_backlog) {
             // The next selection or load must start from the offsets that this pop has left.
@@ -146,9 +150,9 @@ impl Messages {
         }
         Ok(Round {
             popped,
-            has_advanced: has_selections || has_loaded,
+            has_advanced: has_selections || has_loaded || has_postponed,
             needs_start_offsets: has_backlog || filter.is_sql() && !has_selections,
-            index_error,
+            index_error: unreadable.error,
         })
     }
 

@@ -577,8 +577,10 @@ impl Service for Broker {
             }
             Command::Seal { through } => self.seal(through, now_ms),
             Command::Tiered { segment, object } => self.tiered(segment, object),
+            Command::Untiered(segment) => self.untiered(segment),
             Command::Forget(segments) => self.forget(&segments),
             Command::Load(load) => self.load(load),
+            Command::Postpone(postpone) => self.postpone(&postpone, self.timeout_ms(now_ms)),
             Command::Restored => self.restored(output),
             Command::Checks(checks) => {
                 self.head.checks = checks;

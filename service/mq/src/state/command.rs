@@ -85,7 +85,7 @@ pub enum Command {
     /// Pops with a filter that the node has already evaluated. New messages are delivered only from
     /// the selections. Added in log version 4.
     PopSelected(Pop, Vec<Selection>),
-    /// Returns popped messages that were not sent to their consumer. Added in log version 5.
+    /// Reports which messages of a pop were sent, and returns the others. Added in log version 5.
     Release(Release),
     /// Acknowledges popped messages.
     Ack(Vec<Receipt>),
@@ -175,10 +175,15 @@ pub enum Command {
     Seal { through: u64 },
     /// Records that a segment has a verified copy in object storage.
     Tiered { segment: u64, object: Object },
+    /// Records that the segment with this number is stored in its file again. Only a restore appends
+    /// it, to a log of version 4 or later.
+    Untiered(u64),
     /// Removes the segments with these numbers. They must hold no retained message.
     Forget(Vec<u64>),
     /// Supplies sealed index records for a group's next pops.
     Load(Load),
+    /// Lets an unordered group pass over messages whose index is unreadable. Added in log version 5.
+    Postpone(Postpone),
     /// Marks the point at which the log was restored from a backup or lost its newest entries.
     Restored,
     /// Sets the schedule of transaction checks.
@@ -307,6 +312,15 @@ pub struct Load {
     pub records: Vec<Record>,
 }
 
+/// The offset at which a node could not read the index of a queue for a group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Postpone {
+    pub group: Name,
+    pub topic: Name,
+    pub queue: u32,
+    pub offset: u64,
+}
+
 /// A consumer's request to pop messages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pop {
@@ -334,13 +348,14 @@ pub struct Pop {
     /// log version 5.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_ordered: bool,
-    /// Random number by which a [`Release`] refers to this pop, or 0. Added in log version 5.
+    /// Random number by which a [`Release`] refers to this pop. With 0, the messages count as sent
+    /// immediately. Added in log version 5.
     #[serde(default, skip_serializing_if = "is_default")]
     pub id: u64,
 }
 
-/// The messages of one pop that a node could not read or send. Their delivery attempt does not
-/// count, and they become visible again after a backoff.
+/// The outcome of one pop. A delivery attempt counts only for the messages that were sent. The other
+/// messages become visible again after a backoff.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
     pub group: Name,
@@ -534,10 +549,14 @@ impl Command {
 
     fn first_version(&self) -> u32 {
         match self {
-            Self::DeleteGroupKeepingOffsets(_) | Self::Checked(_) | Self::Release(_) => 5,
+            Self::DeleteGroupKeepingOffsets(_)
+            | Self::Checked(_)
+            | Self::Release(_)
+            | Self::Postpone(_) => 5,
             Self::ExpireBatch { .. }
             | Self::Seal { .. }
             | Self::Tiered { .. }
+            | Self::Untiered(_)
             | Self::Forget(_)
             | Self::Load(_)
             | Self::Restored

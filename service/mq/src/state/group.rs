@@ -161,7 +161,7 @@ impl Progress {
             self.offset = Some(offset);
             // Discard the idle pop state, so that pop consumers resume from the committed offset.
             if let Some(handed) = &self.handed
-                && handed.flying.is_empty()
+                && handed.first_unacknowledged() == handed.next
             {
                 self.handed = None;
             }

@@ -7,12 +7,23 @@ use serde::{Deserialize, Serialize};
 use super::clock::Moment;
 use super::command::{Pop, Release, is_default};
 use super::group::entries;
+use super::postponed::Postponed;
 use super::queue::Record;
 
 /// First and longest backoff for a message that was not sent, in milliseconds. Without it,
 /// unreadable messages would fill every pop.
 const RELEASE_BACKOFF_MIN_MS: u64 = 500;
 const RELEASE_BACKOFF_MAX_MS: u64 = 30_000;
+/// Time after the end of its invisibility for which a message waits for its pop's [`Release`], in
+/// milliseconds. Afterwards the node is presumed to have crashed before it sent the message.
+const REPORT_TIMEOUT_MS: u64 = 5_000;
+
+/// Returns the time to wait after `failures` earlier failures to read a message.
+pub(super) fn backoff_ms(failures: u32) -> u64 {
+    let factor = 2_u64.saturating_pow(failures);
+    let backoff_ms = RELEASE_BACKOFF_MIN_MS.saturating_mul(factor);
+    backoff_ms.min(RELEASE_BACKOFF_MAX_MS)
+}
 
 /// State of pop consumption in one queue.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -36,6 +47,8 @@ pub(super) struct PopState {
     /// The records of the sealed messages that are in flight or will be delivered next.
     #[serde(default, with = "entries", skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) sealed: BTreeMap<u64, Record>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) postponed: Postponed,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -51,10 +64,10 @@ pub(super) struct InFlightMessage {
     /// Deadline until which heartbeats may extend the invisibility, or 0 if the message is not
     /// auto-renewed.
     pub(super) renewed_until_ms: u64,
-    /// The [`Pop::id`] of the current attempt.
+    /// The [`Pop::id`] of the current attempt, or 0 once it is known whether the message was sent.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) pop: u64,
-    /// Whether the current attempt was released, so that the next pop repeats it.
+    /// Whether the current attempt is not known to have been sent, so that the next pop repeats it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) is_unsent: bool,
     /// Number of times that the message was released.
@@ -70,14 +83,31 @@ impl InFlightMessage {
         }
     }
 
+    /// Returns a message that is due, and that no consumer has received yet.
+    pub(super) fn unsent() -> Self {
+        Self {
+            is_unsent: true,
+            ..Self::first_attempt()
+        }
+    }
+
     pub(super) fn hide(&mut self, until: Moment) {
         self.hidden_until_ms = until.timeout_ms;
         self.wall_until_ms = Some(until.wall_ms).filter(|ms| *ms != until.timeout_ms);
     }
 
+    pub(super) fn mark_sent(&mut self) {
+        self.pop = 0;
+        self.is_unsent = false;
+    }
+
+    /// Returns whether the node that popped the message may still report that it has sent it.
+    pub(super) fn awaits_report(&self, now_ms: u64) -> bool {
+        self.pop != 0 && now_ms < self.hidden_until_ms.saturating_add(REPORT_TIMEOUT_MS)
+    }
+
     fn release(&mut self, now: Moment) {
-        let backoff_ms = RELEASE_BACKOFF_MIN_MS.saturating_mul(2_u64.saturating_pow(self.releases));
-        self.hide(now.after(backoff_ms.min(RELEASE_BACKOFF_MAX_MS)));
+        self.hide(now.after(backoff_ms(self.releases)));
 
         self.renewed_until_ms = 0;
         self.pop = 0;
@@ -96,11 +126,15 @@ impl PopState {
         pop.attempt != 0 && self.attempt == pop.attempt && !self.flying.is_empty()
     }
 
-    /// Releases a pop's unsent messages. Returns whether there were any.
+    /// Counts the attempts of a pop's sent messages, and releases its other messages. Returns whether
+    /// any were released.
     pub(super) fn release(&mut self, release: &Release, now: Moment) -> bool {
         let mut has_released = false;
-        for (offset, flying) in &mut self.flying {
-            if flying.pop == release.pop && !release.sent.contains(&flying.receipt) {
+        let flying = self.flying.iter_mut();
+        for (offset, flying) in flying.filter(|(_, it)| it.pop == release.pop) {
+            if release.sent.contains(&flying.receipt) {
+                flying.mark_sent();
+            } else {
                 self.due.remove(&(flying.hidden_until_ms, *offset));
                 flying.release(now);
                 self.due.insert((flying.hidden_until_ms, *offset));
@@ -128,6 +162,13 @@ impl PopState {
         offsets
     }
 
+    /// Returns the offset of the first message that is not acknowledged.
+    pub(super) fn first_unacknowledged(&self) -> u64 {
+        let first_flying = self.flying.keys().next().copied();
+        let candidates = first_flying.into_iter().chain(self.postponed.first());
+        candidates.min().unwrap_or(self.next)
+    }
+
     pub(super) fn sort(&mut self) {
         let flying = self.flying.iter();
         let due = flying.map(|(offset, flying)| (flying.hidden_until_ms, *offset));
@@ -136,6 +177,7 @@ impl PopState {
 
     /// Drops the in-flight messages before `first`, which have been deleted from the queue.
     pub(super) fn forget_before(&mut self, first: u64) {
+        self.postponed.forget_before(first);
         if self
             .flying
             .first_key_value()

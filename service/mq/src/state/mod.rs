@@ -14,6 +14,7 @@ mod in_flight;
 mod incoming;
 mod pop;
 mod position;
+mod postponed;
 mod queue;
 mod read_ahead;
 mod recent;
@@ -35,7 +36,7 @@ pub use backlog::Backlog;
 pub use broker::{Broker, Copied, Totals, VERSION, Waiter};
 pub use command::{
     Addresses, Attributes, Back, Command, CommandResult, Content, Delivery, DeliveryTime, Event,
-    Load, NewMessage, Pop, Put, Receipt, Rejection, Release, Selection, Stored, Unique,
+    Load, NewMessage, Pop, Postpone, Put, Receipt, Rejection, Release, Selection, Stored, Unique,
 };
 pub use entry::StoredMessage;
 pub(crate) use entry::{message_parts, part_at, part_checksums};

@@ -13,7 +13,7 @@ use super::queue::{Queue, Record};
 const RENEWED_MAX_MS: u64 = 3 * 3_600_000;
 /// Maximum number of unacknowledged messages per group and queue. At this limit, no new messages
 /// are delivered.
-const FLYING_MAX: usize = 20_000;
+pub(super) const FLYING_MAX: usize = 20_000;
 
 /// A queue from which a pop takes messages.
 pub(super) struct Source<'a> {
@@ -128,7 +128,7 @@ impl Group {
             flying.hide(until);
             flying.client = pop.client;
             flying.pop = pop.id;
-            flying.is_unsent = false;
+            flying.is_unsent = pop.id != 0;
             flying.renewed_until_ms = if pop.renews {
                 now_ms + RENEWED_MAX_MS
             } else {
@@ -155,7 +155,12 @@ impl Group {
             return;
         }
         let due = handed.due.range(..(now_ms.saturating_add(1), 0));
-        let mut due: Vec<u64> = due.map(|(_, offset)| *offset).collect();
+        let awaits_report = |offset: &u64| {
+            let flying = handed.flying.get(offset);
+            flying.is_some_and(|it| it.awaits_report(now_ms))
+        };
+        let due = due.map(|(_, offset)| *offset);
+        let mut due: Vec<u64> = due.filter(|offset| !awaits_report(offset)).collect();
         if is_ordered && due.len() < handed.flying.len() {
             handed.sealed = sealed;
             return;
@@ -196,7 +201,7 @@ impl Group {
             handed.due.insert((flying.hidden_until_ms, offset));
             given += 1;
         }
-        let has_room = !is_ordered || handed.flying.is_empty();
+        let has_room = !is_ordered || handed.first_unacknowledged() == handed.next;
         while has_room && given < wanted && handed.flying.len() < FLYING_MAX {
             let Some(matches) = source.matches(handed.next) else {
                 break;
@@ -248,7 +253,7 @@ impl Group {
                 } else if handed.next < queue.next() && handed.flying.len() < FLYING_MAX {
                     Some(0)
                 } else {
-                    due
+                    due.into_iter().chain(handed.postponed_due_ms()).min()
                 }
             }
             None => progress
@@ -277,7 +282,7 @@ impl Group {
         self.config.is_ordered || handed().is_some_and(|handed| handed.is_ordered)
     }
 
-    /// Releases a pop's unsent messages in one topic. Returns the queues that had some.
+    /// Applies a [`Release`] to one topic. Returns the queues in which messages were released.
     pub(super) fn release(&mut self, release: &Release, topic: &Name, now: Moment) -> Vec<u32> {
         let queues = (topic.clone(), 0)..=(topic.clone(), u32::MAX);
         let queues = self.progress.range_mut(queues);
@@ -331,6 +336,7 @@ impl Group {
         let before = flying.hidden_until_ms;
         flying.hide(until);
         flying.receipt = next;
+        flying.mark_sent();
         // Stop auto-renewal: the consumer has either released the message or now manages its
         // invisible time itself.
         flying.renewed_until_ms = 0;
@@ -359,11 +365,10 @@ impl Group {
             if is_ordered && handed.due.last().is_some_and(|(ms, _)| *ms > now_ms) {
                 return None;
             }
-            let first = handed.flying.first_key_value().map(|(offset, _)| *offset);
             claimed.from = if is_ordered {
-                first.unwrap_or(handed.next)
+                handed.first_unacknowledged()
             } else {
-                handed.next
+                handed.postponed.first().unwrap_or(handed.next)
             };
             if !is_ordered {
                 let flying = handed.flying.iter();
@@ -419,7 +424,8 @@ impl Group {
                 .values_mut()
                 .filter(|one| one.client == client);
             let mut changed = false;
-            for flying in mine.filter(|one| one.renewed_until_ms > now_ms) {
+            // A message that the consumer may not have received must become visible again.
+            for flying in mine.filter(|one| one.renewed_until_ms > now_ms && !one.is_unsent) {
                 flying.hidden_until_ms = (now_ms + ms).min(flying.renewed_until_ms);
                 changed = true;
             }
@@ -460,14 +466,22 @@ impl Progress {
     /// Returns the number of delivery attempts of a message that is in flight.
     pub fn attempts(&self, offset: u64) -> Option<u32> {
         let flying = self.handed.as_ref()?.flying.get(&offset)?;
-        Some(flying.sent_attempts())
+        Some(flying.sent_attempts() + u32::from(flying.pop != 0))
+    }
+
+    /// Returns whether the message at `offset` has been delivered and acknowledged.
+    pub fn is_acknowledged(&self, offset: u64) -> bool {
+        self.handed.as_ref().is_some_and(|handed| {
+            offset < handed.next
+                && !handed.flying.contains_key(&offset)
+                && handed.postponed.first().is_none_or(|first| offset < first)
+        })
     }
 
     /// Sets the committed offset to the first message that is not acknowledged.
     fn settle(&mut self) {
         if let Some(handed) = &mut self.handed {
-            let first = handed.flying.first_key_value();
-            let committed = first.map_or(handed.next, |(offset, _)| *offset);
+            let committed = handed.first_unacknowledged();
             handed.acked_early.retain(|offset| *offset > committed);
             while handed
                 .sealed

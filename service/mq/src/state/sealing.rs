@@ -5,7 +5,7 @@
 //! 2. Each node writes its own file of the segment and calls [`Broker::mark_written`]. Only then
 //!    does it delete the entries.
 //! 3. [`Command::Tiered`] records that a verified copy is in object storage. The restore of a
-//!    self-contained backup reverses this step.
+//!    self-contained backup reverses this step with [`Command::Untiered`].
 //! 4. [`Command::Forget`] removes a segment that holds no retained message.
 //!
 //! Nodes drop messages from their files without coordination. This is safe because a sealed message
@@ -19,7 +19,7 @@ use diwan_log::RequiredObject;
 use serde::{Deserialize, Serialize};
 
 use super::broker::Broker;
-use super::command::{Command, CommandResult, Load};
+use super::command::{Command, CommandResult, Load, Postpone};
 use super::position::{Name, Position, Target};
 use super::queue::Record;
 use super::run::Run;
@@ -67,10 +67,7 @@ impl Segment {
     /// `file_name` is not that of a segment. Only a restore may append this command to the log.
     pub fn return_to_disk(file_name: &str) -> Option<Command> {
         let (number, _) = file_name.split_once('-')?;
-        Some(Command::Tiered {
-            segment: number.parse().ok()?,
-            object: Object::NONE,
-        })
+        Some(Command::Untiered(number.parse().ok()?))
     }
 }
 
@@ -80,14 +77,6 @@ pub struct Object {
     pub bytes: u64,
     /// CRC-32C of the object without its last four bytes, which repeat this value.
     pub checksum: u32,
-}
-
-impl Object {
-    /// The value with which [`Command::Tiered`] removes a segment's object. No real object is empty.
-    const NONE: Self = Self {
-        bytes: 0,
-        checksum: 0,
-    };
 }
 
 /// The index records of one [`Run`].
@@ -308,17 +297,18 @@ impl Broker {
     }
 
     pub(super) fn tiered(&mut self, number: u64, object: Object) -> CommandResult {
-        let Some(segment) = self.segments.get_mut(&number) else {
-            return CommandResult::Done;
-        };
-
-        if object == Object::NONE {
-            segment.object = None;
-        } else {
+        if let Some(segment) = self.segments.get_mut(&number) {
             // After a change of leader, two nodes may have uploaded the segment. The first copy
             // stays.
             segment.object.get_or_insert(object);
             self.unwritten.remove(&number);
+        }
+        CommandResult::Done
+    }
+
+    pub(super) fn untiered(&mut self, number: u64) -> CommandResult {
+        if let Some(segment) = self.segments.get_mut(&number) {
+            segment.object = None;
         }
         CommandResult::Done
     }
@@ -340,6 +330,17 @@ impl Broker {
             && let Some(group) = self.groups.get_mut(&load.group)
         {
             Arc::make_mut(group).load(&load);
+        }
+        CommandResult::Done
+    }
+
+    pub(super) fn postpone(&mut self, postpone: &Postpone, now_ms: u64) -> CommandResult {
+        let topic = self.topics.get(&postpone.topic);
+        if let Some(queue) = topic.and_then(|it| it.queue(postpone.queue))
+            && let Some(run) = queue.run_at(postpone.offset)
+            && let Some(group) = self.groups.get_mut(&postpone.group)
+        {
+            Arc::make_mut(group).postpone(postpone, run.end, queue.first(), now_ms);
         }
         CommandResult::Done
     }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Filter;
-use crate::api::read_ahead::rotated_queues;
-use crate::api::{ChangeError, Messages};
+use crate::api::Messages;
+use crate::api::read_ahead::{UnreadableIndexes, rotated_queues};
 use crate::state::{Pop, Selection};
 
 /// Maximum number of messages that are read from one queue for one pop.
@@ -26,12 +26,12 @@ const BATCHES: usize = 4;
 
 impl Messages {
     /// Evaluates a filter for the messages that `pop` would deliver next. A queue whose index is
-    /// unreadable is left out, and `index_error` receives the reason.
+    /// unreadable is added to `unreadable`.
     pub(in crate::api) async fn select(
         &self,
         pop: &Pop,
         filter: &Filter,
-        index_error: &mut Option<ChangeError>,
+        unreadable: &mut UnreadableIndexes,
     ) -> Vec<Selection> {
         let deadline = Instant::now() + SCAN_TIME_MAX;
         let mut wanted = BATCHES * pop.count as usize;
@@ -44,7 +44,7 @@ impl Messages {
                     selections.push(selection);
                 }
                 Ok(None) => {}
-                Err(error) => *index_error = Some(error.into()),
+                Err(error) => unreadable.add(queue, from, error),
             }
             if wanted == 0 || Instant::now() >= deadline {
                 break;
