@@ -14,6 +14,7 @@
 //! until the caller has [merged](Archive::merge) the records of other nodes.
 
 mod file;
+mod records;
 mod store;
 
 use std::path::{Path, PathBuf};

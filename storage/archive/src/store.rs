@@ -1,4 +1,4 @@
-//! The archive file: a redb database with one table keyed by log position and one keyed by ID.
+//! The archive file: a redb database with the records by log position, and their positions by ID.
 
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
@@ -10,6 +10,7 @@ use redb::{
 };
 
 use crate::file::{self, catch_panic};
+use crate::records::{RecordReader, RecordWriter};
 use crate::{Entry, Options};
 
 /// Position in the log at which an item finished.
@@ -56,9 +57,6 @@ pub enum ArchiveError {
     },
 }
 
-type Row = (u64, &'static str, &'static [u8]);
-
-const ENTRIES: TableDefinition<'static, (u64, u32), Row> = TableDefinition::new("entries");
 const IDS: TableDefinition<'static, &str, (u64, u32)> = TableDefinition::new("ids");
 /// Maximum number of records scanned for one page.
 const LOOKED_AT_MAX: usize = 100_000;
@@ -112,9 +110,9 @@ impl Store {
         let opened = self.store_error(file::open(&self.options))?;
         let transaction = self.begin_write(&opened)?;
         let last = {
-            let entries = self.store_error(transaction.open_table(ENTRIES))?;
+            let writer = self.store_error(RecordWriter::open(&transaction))?;
             self.store_error(transaction.open_table(IDS))?;
-            let last = self.store_error(entries.last())?;
+            let last = self.store_error(writer.entries.last())?;
             last.map_or(0, |(_, row)| row.value().0)
         };
         self.store_error(transaction.commit())?;
@@ -195,14 +193,14 @@ impl Store {
     pub(crate) fn merge(&self, records: &[Record]) -> Result<()> {
         self.with(|database| {
             let transaction = self.begin_write(database)?;
-            let mut entries = self.store_error(transaction.open_table(ENTRIES))?;
+            let mut writer = self.store_error(RecordWriter::open(&transaction))?;
             let mut ids = self.store_error(transaction.open_table(IDS))?;
 
             for record in records {
                 let id = record.id.as_str();
                 let key = (record.place.index, record.place.number);
                 self.store_error(
-                    entries.insert(key, (record.ended_ms, id, record.value.as_slice())),
+                    writer.insert(key, (record.ended_ms, id, record.value.as_slice())),
                 )?;
 
                 let is_latest = self
@@ -213,7 +211,7 @@ impl Store {
                 }
             }
 
-            drop((entries, ids));
+            drop((writer, ids));
             self.store_error(transaction.commit())
         })
     }
@@ -231,13 +229,12 @@ impl Store {
 
         self.with(|database| {
             let read = self.store_error(database.begin_read())?;
-            let entries = self.store_error(read.open_table(ENTRIES))?;
+            let reader = self.store_error(RecordReader::open(&read))?;
 
             let mut records = Vec::new();
             let mut bytes = 0;
-            for row in self.store_error(entries.range(range))? {
-                let (key, row) = self.store_error(row)?;
-                let record = kept(key.value(), row.value());
+            for record in self.store_error(reader.range(range))? {
+                let record = self.store_error(record)?;
                 bytes += size_of::<Record>() + record.id.len() + record.value.len();
                 records.push(record);
                 if bytes >= bytes_max {
@@ -251,8 +248,8 @@ impl Store {
     pub(crate) fn len(&self) -> Result<u64> {
         self.with(|database| {
             let read = self.store_error(database.begin_read())?;
-            let entries = self.store_error(read.open_table(ENTRIES))?;
-            self.store_error(entries.len())
+            let reader = self.store_error(RecordReader::open(&read))?;
+            self.store_error(reader.entries.len())
         })
     }
 
@@ -273,20 +270,20 @@ impl Store {
         let retention = (self.options.retention)();
         let leave_max = batch.len() + LEAVE_MORE;
         let count = {
-            let mut entries = self.store_error(transaction.open_table(ENTRIES))?;
+            let mut writer = self.store_error(RecordWriter::open(&transaction))?;
             let mut ids = self.store_error(transaction.open_table(IDS))?;
             for entry in batch {
                 let key = (entry.place.index, entry.place.number);
                 *newest_ms = entry.ended_ms.max(*newest_ms);
                 let value = (entry.value)();
                 let row = (entry.ended_ms, entry.id.as_str(), value.as_slice());
-                self.store_error(entries.insert(key, row))?;
+                self.store_error(writer.insert(key, row))?;
                 self.store_error(ids.insert(entry.id.as_str(), key))?;
             }
-            let mut count = self.store_error(entries.len())?;
+            let mut count = self.store_error(writer.entries.len())?;
             let from_ms = newest_ms.saturating_sub(retention.keep_ms);
             for _ in 0..leave_max {
-                let Some(first) = self.store_error(entries.first())? else {
+                let Some(first) = self.store_error(writer.entries.first())? else {
                     break;
                 };
                 let key = first.0.value();
@@ -296,7 +293,7 @@ impl Store {
                 }
                 let id = id.to_owned();
                 drop(first);
-                self.store_error(entries.remove(key))?;
+                self.store_error(writer.remove(key))?;
                 // The ID may now refer to a later record.
                 let is_its = self
                     .store_error(ids.get(id.as_str()))?
@@ -319,9 +316,11 @@ impl Store {
             let Some(key) = self.store_error(ids.get(id))?.map(|at| at.value()) else {
                 return Ok(None);
             };
-            let entries = self.store_error(read.open_table(ENTRIES))?;
-            let row = self.store_error(entries.get(key))?;
-            Ok(row.map(|row| kept(key, row.value())))
+            let reader = self.store_error(RecordReader::open(&read))?;
+            let record = self.store_error(reader.range(key..=key))?.next();
+            Ok(self
+                .store_error(record.transpose())?
+                .filter(|it| it.id == id))
         })
     }
 
@@ -332,10 +331,9 @@ impl Store {
     ) -> std::result::Result<(), E> {
         // The callback may be slow, so hold the database lock only while starting the transaction.
         let read = self.with(|database| self.store_error(database.begin_read()))?;
-        let entries = self.store_error(read.open_table(ENTRIES))?;
-        for row in self.store_error(entries.range(..=(last, u32::MAX)))? {
-            let (key, row) = self.store_error(row)?;
-            each(kept(key.value(), row.value()))?;
+        let reader = self.store_error(RecordReader::open(&read))?;
+        for record in self.store_error(reader.range(..=(last, u32::MAX)))? {
+            each(self.store_error(record)?)?;
         }
         Ok(())
     }
@@ -348,22 +346,21 @@ impl Store {
     ) -> Result<Page<T>> {
         self.with(|database| {
             let read = self.store_error(database.begin_read())?;
-            let entries = self.store_error(read.open_table(ENTRIES))?;
+            let reader = self.store_error(RecordReader::open(&read))?;
             let end = before.map_or((u64::MAX, u32::MAX), |place| (place.index, place.number));
             let mut page = Page {
                 entries: Vec::new(),
                 more: None,
             };
             let mut last = None;
-            for (looked_at, row) in self.store_error(entries.range(..end))?.rev().enumerate() {
+            for (looked_at, record) in self.store_error(reader.range(..end))?.rev().enumerate() {
                 if page.entries.len() == limit || looked_at == LOOKED_AT_MAX {
                     page.more = last;
                     break;
                 }
-                let (key, row) = self.store_error(row)?;
-                let one = kept(key.value(), row.value());
-                last = Some(one.place);
-                page.entries.extend(pick(one));
+                let record = self.store_error(record)?;
+                last = Some(record.place);
+                page.entries.extend(pick(record));
             }
             Ok(page)
         })
@@ -373,13 +370,4 @@ impl Store {
 fn close(database: &mut Option<Database>) {
     // Closing writes to the file, so it can also panic.
     let _ = catch_panic(|| drop(database.take()));
-}
-
-fn kept((index, number): (u64, u32), (ended_ms, id, value): (u64, &str, &[u8])) -> Record {
-    Record {
-        place: Position { index, number },
-        id: id.to_owned(),
-        ended_ms,
-        value: value.to_owned(),
-    }
 }

@@ -195,6 +195,39 @@ fn assert_flips_are_detected(intact: &[u8], records: &[Record]) {
 }
 
 #[test]
+fn a_read_rejects_a_changed_record_and_accepts_one_without_a_checksum() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("archive.redb");
+    let archive = open(&path, LONG);
+    archive.add(entry(1, 0, "changed", 100));
+    archive.settle();
+    drop(archive);
+
+    // A write through redb keeps the file valid, so that the check at the opening finds nothing.
+    let database = eventually("the archive to close", || redb::Database::open(&path));
+    let transaction = database.begin_write().unwrap();
+    let table = redb::TableDefinition::<(u64, u32), (u64, &str, &[u8])>::new("entries");
+    let mut entries = transaction.open_table(table).unwrap();
+    entries.insert((1, 0), (100, "changed", &b"?"[..])).unwrap();
+    entries.insert((2, 0), (100, "old", &b"!"[..])).unwrap();
+    drop(entries);
+    transaction.commit().unwrap();
+    drop(database);
+
+    let archive = open(&path, LONG);
+    let error = archive.get("changed").unwrap_err().to_string();
+    assert!(error.contains("wrong checksum"), "{error}");
+    assert!(archive.read_after(None, u64::MAX, 1).is_err());
+
+    let after = Position {
+        index: 1,
+        number: 0,
+    };
+    let old = archive.read_after(Some(after), u64::MAX, 1).unwrap();
+    assert_eq!(old[0].value, b"!");
+}
+
+#[test]
 fn merged_records_do_not_hide_later_ones() {
     let directory = tempfile::tempdir().unwrap();
     let source = open(&directory.path().join("source.redb"), LONG);
