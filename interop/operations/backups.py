@@ -137,6 +137,12 @@ def _tier_new_segment(scenario: Scenario, copy: Node) -> set[str]:
     """Fills a segment of the copy. Returns the objects that have appeared when it is tiered."""
     old_objects = _list_objects(scenario)
     old_bytes = copy.metric("diwan_mq_tiered_bytes")
+    old_index = copy.get("/raft/mq")["committed"]
+
+    def new_objects() -> set[str]:
+        # After an outage of the store, the running cluster still uploads segments that the backup has.
+        appeared = _list_objects(scenario) - old_objects
+        return {key for key in appeared if int(key.split("/")[-2].split("-")[0]) > old_index}
 
     # These messages are not part of the history, because the running cluster does not have them.
     client = scenario.large_messages.client
@@ -146,7 +152,7 @@ def _tier_new_segment(scenario: Scenario, copy: Node) -> set[str]:
         expect_success(Invariant.AVAILABILITY, f"{copy} accepts a large message", functools.partial(client.send, queue, LargeMessages.name, body))
 
     expect(Invariant.AVAILABILITY, f"{copy} tiers a segment", lambda: copy.metric("diwan_mq_tiered_bytes") > old_bytes)
-    return expect(Invariant.AVAILABILITY, f"{copy} uploads a new object", lambda: _list_objects(scenario) - old_objects)
+    return expect(Invariant.AVAILABILITY, f"{copy} uploads a new object", new_objects)
 
 
 def _delete_all_messages(scenario: Scenario, copy: Node) -> None:
