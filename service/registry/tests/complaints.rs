@@ -55,6 +55,21 @@ fn nacos_10209_sofa_registry_325_no_empty_push_after_a_restart() {
     assert_eq!(world.run(200).last().unwrap().2, texts(&["a"]));
 }
 
+#[test]
+fn the_recovered_port_of_a_former_member_is_unlisted_with_that_member() {
+    let mut world = World::new();
+    world.registry = started_again(&world, &[]);
+    world.registry.connected(ConnectionId(1));
+    world.subscribe(1, Scope::Global, CELL);
+    assert_eq!(world.run(1_000), [(0, 1, texts(&["a", "b"]))]);
+
+    let is_port = |id: &RegistId| *id == RegistId::new("b");
+    let former = ["other".to_owned()];
+    let registry = &mut world.registry;
+    registry.remove_owned_by(&name("s"), &former, is_port, world.now);
+    assert_eq!(world.run(1_000).last().unwrap().2, texts(&["a"]));
+}
+
 /// With other live nodes, a restarted node pushes nothing until it has synchronised with them.
 #[test]
 fn nacos_10209_no_push_before_the_first_synchronisation() {

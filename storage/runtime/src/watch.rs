@@ -29,7 +29,7 @@ pub(crate) struct Watch {
     /// changed.
     collect_at: Time,
     collected: Time,
-    /// Random ID of this run of the node.
+    /// Random ID of this run of the node. It also changes when another node stops responding.
     incarnation: u64,
     timeout: Duration,
 }
@@ -99,6 +99,12 @@ impl Node {
             watch = self.watch.borrow_mut();
         }
         let (ping, silent) = watch.liveness.advance(now);
+        if !silent.is_empty() {
+            // A node that cannot open connections still responds to pings, but cannot tell its
+            // quiescent followers that it has stepped down. They wake up as if it had restarted.
+            watch.incarnation = watch.incarnation.wrapping_add(1);
+        }
+
         let next = watch.next_deadline();
         let timeout = watch.timeout;
         drop(watch);

@@ -21,7 +21,8 @@ impl Registry {
     }
 
     /// Removes the matching instances of a service that one of `nodes` owns, without waiting for a
-    /// lease or the shrink guard.
+    /// lease or the shrink guard. This includes the copies that were recovered at the start, because
+    /// the journal does not record their owners. A live owner has its own copy.
     pub fn remove_owned_by(
         &mut self,
         service: &ServiceName,
@@ -35,9 +36,14 @@ impl Registry {
 
         let mut owned: Vec<(RegistId, OriginId)> = Vec::new();
         for (instance, copies) in &self.services[id].publishers {
-            for copy in copies.iter().filter(|copy| copy.origin != OWN) {
+            for copy in copies {
                 let owner = &*self.origins.get(copy.origin).node;
-                if matches(instance) && nodes.iter().any(|node| node == owner) {
+                let is_affected = if copy.origin == OWN {
+                    copy.provisional && !nodes.is_empty()
+                } else {
+                    nodes.iter().any(|node| node == owner)
+                };
+                if matches(instance) && is_affected {
                     owned.push((instance.clone(), copy.origin));
                 }
             }
