@@ -106,6 +106,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} distributed transactions are stuck waiting for a branch to commit or roll back"
+      - alert: DiwanSagaDefinitionRejected
+        expr: diwan_saga_rejected_definitions > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} stored saga definitions can lose money"
       - alert: DiwanMessagesLost
         expr: increase(diwan_mq_lost_total[10m]) > 0
         labels: { severity: critical }

@@ -7,6 +7,7 @@ mod bindings_bad_input;
 mod boot;
 mod governance;
 mod guard;
+mod plain_values;
 mod registry;
 pub mod services;
 mod streams;

@@ -3,6 +3,7 @@
 //! A server matches signatures exactly and executes nothing if none matches. It is therefore safe
 //! to try other signatures that fit the arguments. The signature that matches is cached.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
@@ -11,7 +12,7 @@ use diwan_rpc::{ErrorKind, RpcError};
 use serde_json::Value as Json;
 
 use diwan_java::Types;
-use diwan_java::{Guess, guess, to_value};
+use diwan_java::{Guess, guess, to_value, with_doubles};
 
 /// Maximum number of signatures to try before reporting that the method does not exist.
 const ASKED_MAX: usize = 400;
@@ -118,7 +119,7 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
         let mut signatures = self.signatures(found).into_iter();
         let mut again = None;
         while let Some(types) = again.take().or_else(|| signatures.next()) {
-            let (signature, values) = match self.values(&types) {
+            let (signature, values) = match self.values(&types, Cow::Borrowed) {
                 Ok(both) => both,
                 Err(why) => {
                     misfit.get_or_insert(why);
@@ -128,7 +129,13 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
             if asked.contains(&signature) {
                 continue;
             }
-            match attempt(signature.clone(), values).await {
+            let mut result = attempt(signature.clone(), values).await;
+            if result.as_ref().is_err_and(is_undecodable_for_dubbo)
+                && let Some(values) = self.values_with_doubles(&types)
+            {
+                result = attempt(signature.clone(), values).await;
+            }
+            match result {
                 Err(error) if is_no_method(&error) => {
                     missing.get_or_insert(error);
                     asked.push(signature);
@@ -174,12 +181,29 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
         })
     }
 
-    fn values(&self, types: &[String]) -> Result<(Vec<String>, Vec<Value<'static>>), String> {
+    /// Returns the arguments with doubles in place of decimals such as 19.90, if that makes a
+    /// difference. A field whose type is unknown may be a `double`.
+    fn values_with_doubles(&self, types: &[String]) -> Option<Vec<Value<'static>>> {
+        let (_, exact) = self.values(types, Cow::Borrowed).ok()?;
+        let relax = |argument: &Json| match guess(argument) {
+            Guess::Said(class) if class == "java.math.BigDecimal" => argument.clone(),
+            _ => with_doubles(argument),
+        };
+
+        let (_, relaxed) = self.values(types, |it| Cow::Owned(relax(it))).ok()?;
+        (relaxed != exact).then_some(relaxed)
+    }
+
+    fn values<'j>(
+        &'j self,
+        types: &[String],
+        prepare: impl Fn(&'j Json) -> Cow<'j, Json>,
+    ) -> Result<(Vec<String>, Vec<Value<'static>>), String> {
         let mut signature = Vec::with_capacity(types.len());
         let mut values = Vec::with_capacity(types.len());
         for (number, of) in types.iter().enumerate() {
             let argument = self.arguments.get(number).map_or(&Json::Null, J::as_ref);
-            let converted = to_value(argument, Some(of), self.types);
+            let converted = to_value(&prepare(argument), Some(of), self.types);
             let (value, of) = converted.map_err(|why| format!("argument {}: {why}", number + 1))?;
             values.push(value);
             signature.push(of);
@@ -214,6 +238,11 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
 
 fn is_no_method(error: &RpcError<Throwable>) -> bool {
     error.kind() == Some(ErrorKind::NotFound) && error.to_string().contains("find invoke method")
+}
+
+/// Dubbo does not name the field that it cannot decode, so its type cannot be learned.
+fn is_undecodable_for_dubbo(error: &RpcError<Throwable>) -> bool {
+    is_no_method(error) && error.to_string().contains("RpcInvocation [")
 }
 
 /// Appends to `all` each combination of `choices` whose indexes sum to `distance`, up to `room`
@@ -270,6 +299,8 @@ const REAL: &[&str] = &[
     "float",
     "java.lang.Float",
     "java.lang.Number",
+    "java.io.Serializable",
+    "java.lang.Comparable",
 ];
 const TEXT: &[&str] = &[
     "java.lang.String",
@@ -324,7 +355,7 @@ fn suggested(argument: &Json, types: &Types) -> Vec<String> {
         Guess::Map => &["java.util.HashMap", "java.lang.Object"],
         Guess::Said(class) => match class.as_str() {
             "int" | "long" | "short" | "byte" => WHOLE,
-            "double" | "float" | "java.math.BigDecimal" => REAL,
+            "double" | "float" | "java.math.BigDecimal" | "java.math.BigInteger" => REAL,
             "java.util.Date" | "java.sql.Timestamp" => &[
                 "java.util.Date",
                 "java.lang.Object",

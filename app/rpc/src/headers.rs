@@ -38,6 +38,10 @@ const RESERVED: [&str; 8] = [
     "upgrade",
 ];
 
+pub(crate) fn is_reserved(name: &HeaderName) -> bool {
+    RESERVED.contains(&name.as_str())
+}
+
 pub(crate) fn mark_rejection(headers: &mut HeaderMap, rejection: Rejection) {
     let kind = KINDS.iter().find(|(kind, _)| *kind == rejection.kind());
     if let Some((_, name)) = kind {
@@ -65,7 +69,7 @@ pub(crate) fn extend<'t>(
 ) {
     for (key, value) in entries {
         let name = HeaderName::from_bytes(key.as_bytes()).ok();
-        let name = name.filter(|name| !RESERVED.contains(&name.as_str()));
+        let name = name.filter(|name| !is_reserved(name));
         let value = HeaderValue::from_bytes(value.as_ref().as_bytes()).ok();
         let set = name
             .zip(value)

@@ -50,6 +50,8 @@ pub use binding::{Binding, NO_VERSION};
 pub use client::{Consumer, ConsumerOptions, ServiceClient};
 pub use context::Context;
 pub use error::{ErrorKind, NoException, RpcError, SetupError};
+#[cfg(feature = "rest")]
+pub use rest::{HttpCall, HttpResponse};
 pub use server::{Server, ServerBuilder, Service};
 #[cfg(feature = "triple")]
 pub use triple::{StreamClosed, StreamSender, Streaming};

@@ -52,6 +52,8 @@ mod registry;
 mod repair;
 mod saga;
 mod saga_bindings;
+mod saga_http;
+mod saga_money;
 mod server;
 mod slow_disk;
 mod start;

@@ -78,8 +78,8 @@ impl Steps for Book {
     }
 }
 
-struct World {
-    node: Node,
+pub struct World {
+    pub node: Node,
     listen: String,
 }
 
@@ -87,7 +87,7 @@ fn start(root: &Path) -> World {
     start_with(root, "")
 }
 
-fn start_with(root: &Path, settings: &str) -> World {
+pub fn start_with(root: &Path, settings: &str) -> World {
     let id = free_address();
     let world = start_one(root, &id, &id, settings);
     world.node.wait_for_ready();
@@ -122,7 +122,7 @@ impl World {
     }
 
     #[track_caller]
-    fn wait_for_response(
+    pub fn wait_for_response(
         &self,
         request: &str,
         body: &str,
@@ -138,6 +138,11 @@ impl World {
     fn wait_for_api(&self) {
         self.node.wait_for_ready();
         wait_for_listener(&self.listen);
+    }
+
+    pub fn store(&self, definition: &Value) {
+        let definition = definition.to_string();
+        self.wait_for_response("POST /saga/v1/machines", &definition, |code, _| code == 200);
     }
 
     fn define(&self, name: &str, participant: &str) {

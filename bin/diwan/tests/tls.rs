@@ -117,7 +117,7 @@ struct TlsNode {
 }
 
 /// Creates an authority in `directory`, and certificates for `host` and for `client`.
-fn issue(directory: &Path, host: &str, days: &str) {
+pub fn issue(directory: &Path, host: &str, days: &str) {
     let mut command = diwan();
     command.args(["cert", "dev", host, "client", "--days", days, "--dir"]);
     let (code, _, error) = decode_output(command.arg(directory).output().unwrap());

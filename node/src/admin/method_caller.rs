@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Json;
-use diwan_admin::catalog::{CallException, CallResult};
+use diwan_admin::catalog::{CallException, CallMethod, CallResult};
 use diwan_admin::server::Reply;
 use diwan_admin::{ApiError, ErrorCode, Reason};
 use diwan_generic::{CallError, MethodCall, SignatureCache, parse_method};
 use diwan_hessian::{Throwable, Value};
-use diwan_java::{Types, from_value};
+use diwan_java::{Types, from_value, parse_exact_json};
 use diwan_registry::api::{MethodCaller, MethodRequest};
 use diwan_rpc::client::CallOptions;
 use diwan_rpc::{Consumer, ConsumerOptions, RpcError};
@@ -41,6 +41,13 @@ fn describe(thrown: &Throwable) -> CallException {
     }
 }
 
+fn parse_body(body: &[u8]) -> serde_json::Result<CallMethod> {
+    if body.is_empty() {
+        return Ok(CallMethod::default());
+    }
+    serde_json::from_value(parse_exact_json(body)?)
+}
+
 async fn send(request: MethodRequest) -> Reply<CallResult> {
     let MethodRequest {
         address,
@@ -49,6 +56,7 @@ async fn send(request: MethodRequest) -> Reply<CallResult> {
         method,
         body,
     } = request;
+    let body = parse_body(&body).map_err(ApiError::invalid)?;
     let (method, declared) =
         parse_method(&method).map_err(|why| ApiError::invalid_field("method", why))?;
     let count = body.arguments.len();

@@ -5,6 +5,7 @@
 //!
 //! - [`lang`] loads saga definitions, which Seata calls state machines, and [`expr`] evaluates
 //!   their expressions.
+//! - [`failure`] lists the ways in which a call can fail, for both the node and the checker.
 //! - [`engine`] executes definitions. It takes commands and returns replies and effects.
 //! - [`check`](mod@check) verifies that a definition cannot lose money, [`draw`] renders it, and
 //!   [`build`] creates one from Rust.
@@ -23,6 +24,7 @@ pub mod check;
 pub mod draw;
 pub mod engine;
 pub mod expr;
+pub mod failure;
 pub mod fuzz;
 pub mod host;
 pub mod lang;

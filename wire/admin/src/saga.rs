@@ -20,6 +20,9 @@ pub struct SagaMachine {
     pub version: String,
     /// The number of states.
     pub states: usize,
+    /// The checker's errors, if the definition can lose money. Only the list of definitions has them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub errors: Vec<String>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -65,7 +65,8 @@ pub fn read_fields<'de, T: ReadFields<'de>>(d: &mut Decoder<'de>, head: ObjectHe
     let mut guess = 0;
     for index in 0..d.field_count(head) {
         let name = d.field_bytes(head, index);
-        if !T::read_field(&mut slots, name, &mut guess, d, head.number())? {
+        let is_read = T::read_field(&mut slots, name, &mut guess, d, head.number());
+        if !is_read.map_err(|error| d.in_field(name, error))? {
             d.skip()?;
         }
     }
@@ -85,7 +86,8 @@ pub fn read_entries<'de, T: ReadFields<'de>>(
     while d.map_more(&mut head)? {
         let name = d.text_or_skip()?;
         let is_read = match &name {
-            Some(name) => T::read_field(&mut slots, name.as_bytes(), &mut guess, d, head.number())?,
+            Some(name) => T::read_field(&mut slots, name.as_bytes(), &mut guess, d, head.number())
+                .map_err(|error| d.in_field(name.as_bytes(), error))?,
             None => false,
         };
         if !is_read {

@@ -168,6 +168,14 @@ pub enum Error {
         /// The invalid value as a string.
         text: Box<str>,
     },
+    /// A field of a plain value cannot be decoded.
+    #[error("field {path}: {reason}")]
+    Field {
+        /// The names of the field and of those that contain it, such as `order.id`.
+        path: Box<str>,
+        /// The error in the field's value.
+        reason: Box<Error>,
+    },
 }
 
 impl Error {
@@ -192,6 +200,7 @@ impl Error {
             | Error::Null { offset, .. }
             | Error::Missing { offset, .. }
             | Error::Invalid { offset, .. } => offset,
+            Error::Field { ref reason, .. } => reason.offset(),
         }
     }
 }

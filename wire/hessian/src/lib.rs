@@ -44,7 +44,7 @@ pub mod derive_support;
 pub mod testing;
 
 pub use class::{Class, Typed};
-pub use decode::{Decode, Decoder, DenyList, ListHead, MapHead, ObjectHead};
+pub use decode::{Decode, Decoder, DenyList, ListHead, MapHead, ObjectHead, TextConverter};
 pub use dialect::Dialect;
 pub use diwan_hessian_derive::Hessian;
 pub use encode::{Encode, Encoder};

@@ -3,6 +3,8 @@
 
 use diwan_hessian::{Encoder, Kind, ValueRef};
 
+use crate::json::time::from_handle;
+
 const CLASS_KEY: &str = "class";
 const DEPTH_MAX: usize = 128;
 /// Limit on the size of a converted value. A shared part is copied for each reference to it, so a
@@ -16,7 +18,8 @@ const VALUE_BYTES: usize = 16;
 #[error("the value has a cycle, or is too deep or too large for a generic call")]
 pub struct TooComplex;
 
-/// Writes `value` with each object of an application's class replaced by a map.
+/// Writes `value` with each object of an application's class replaced by a map, and each local date
+/// and time by a string.
 pub fn generalize(value: ValueRef<'_>, encoder: &mut Encoder<'_>) -> Result<(), TooComplex> {
     Converter::new(false).write(value, encoder, 0)
 }
@@ -95,6 +98,13 @@ impl Converter {
             Kind::Map => self.write_map(value, encoder, depth + 1)?,
             Kind::Object => {
                 let class = class.unwrap_or_default();
+                if let Some(("$localDate" | "$localDateTime" | "$localTime", text)) =
+                    from_handle(class, value).filter(|_| !self.to_objects)
+                {
+                    encoder.str(&text);
+                    return Ok(());
+                }
+
                 let as_object = self.to_objects || is_of_jdk(class);
                 self.write_fields(
                     class,

@@ -12,7 +12,7 @@ mod types;
 pub use generate::{GenerateError, Generator};
 pub use generic::{TooComplex, generalize, realize};
 pub use json::{
-    ConversionError, Guess, from_plain_json, from_value, from_value_as_before, guess,
-    parse_exact_json, to_plain_json, to_value,
+    ConversionError, Guess, convert_text, from_plain_json, from_value, from_value_as_before, guess,
+    parse_exact_json, parse_plain_json, to_plain_json, to_value, with_doubles,
 };
 pub use types::{JarError, Types};

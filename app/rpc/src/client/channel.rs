@@ -33,6 +33,9 @@ pub(crate) struct Call<'a> {
     pub(crate) hessian: Option<&'a EncodeHessian<'a>>,
     pub(crate) content: &'a EncodeContent<'a>,
     pub(crate) oneway: bool,
+    /// The arguments and headers of a call that has no Java method.
+    #[cfg(feature = "rest")]
+    pub(crate) http: Option<crate::HttpCall<'a>>,
 }
 
 impl Call<'_> {

@@ -156,6 +156,8 @@ impl Inner {
             hessian,
             content,
             oneway,
+            #[cfg(feature = "rest")]
+            http: None,
         };
         Ok(self.prepare(call, resources.clone(), options))
     }
@@ -193,6 +195,7 @@ impl Inner {
         options: &CallOptions,
     ) -> Result<Value<'static>, RpcError<Throwable>> {
         let encode = |encoder: &mut Encoder<'_>| {
+            encoder.adapt_time_classes();
             arguments
                 .iter()
                 .for_each(|argument| argument.encode(encoder))
@@ -207,6 +210,8 @@ impl Inner {
             hessian: Some(&encode),
             content: &|_| None,
             oneway: false,
+            #[cfg(feature = "rest")]
+            http: None,
         };
         let outgoing = self.prepare(call, resources, options);
         let answered = self
@@ -214,6 +219,33 @@ impl Inner {
             .await;
         answered
             .map_err(|failure| failure.into_error(&self.service, method))?
+            .into_result()
+    }
+
+    #[cfg(feature = "rest")]
+    pub(super) async fn call_route(
+        &self,
+        http: crate::HttpCall<'_>,
+        options: &CallOptions,
+    ) -> Result<serde_json::Value, RpcError> {
+        let signatures = std::iter::repeat_n("java.lang.Object", http.arguments.len());
+        let resources = self.resources(http.route, signatures);
+        let call = Call {
+            method: http.route,
+            signatures: &[],
+            shape: Shape::default(),
+            codec: code::JSON,
+            hessian: None,
+            content: &|_| None,
+            oneway: false,
+            http: Some(http),
+        };
+        let mut outgoing = self.prepare(call, resources, options);
+        outgoing.can_handle = |endpoint| endpoint.provider.binding() == crate::Binding::Rest;
+
+        let reply = self.call(&outgoing, &Decoders::plain_json()).await;
+        reply
+            .map_err(|failure| failure.into_error(&self.service, http.route))?
             .into_result()
     }
 

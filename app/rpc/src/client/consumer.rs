@@ -251,6 +251,15 @@ impl Consumer {
         self.inner.oneway_typed(method, &arguments, options)
     }
 
+    #[cfg(feature = "rest")]
+    pub(crate) async fn call_route(
+        &self,
+        call: crate::HttpCall<'_>,
+        options: &CallOptions,
+    ) -> Result<serde_json::Value, RpcError> {
+        self.inner.call_route(call, options).await
+    }
+
     /// Calls a method by name with dynamically typed values (generic invocation). `signatures`
     /// holds the Java type of each argument, which a Java server matches exactly.
     ///

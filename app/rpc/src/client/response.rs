@@ -135,6 +135,19 @@ impl Decoders<Value<'static>, Throwable> {
     }
 }
 
+#[cfg(feature = "rest")]
+impl Decoders<serde_json::Value, NoException> {
+    pub(super) fn plain_json() -> Self {
+        Self {
+            value: no_hessian,
+            exception: no_hessian,
+            json: Some(|body| diwan_java::parse_plain_json(body).map_err(|it| it.to_string())),
+            protobuf: None,
+            limits: Limits::default(),
+        }
+    }
+}
+
 impl<T, E> Decoders<T, E> {
     pub(super) fn typed<A>(codecs: &Codecs<A, T, E>, limits: Limits) -> Self {
         let hessian = codecs.hessian.as_ref();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use diwan_hessian::Throwable;
-use diwan_java::{parse_exact_json, to_plain_json};
+use diwan_java::{parse_plain_json, to_plain_json};
 use diwan_net::bolt::{CallError, ClientOptions, PeerState};
 use diwan_net::{Dialer, Workers};
 use diwan_sofarpc::names::codec;
@@ -18,8 +18,9 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value as Json;
 use tokio::sync::Semaphore;
 
+use super::json_call::add_status;
 use super::plain::to_json;
-use super::route::Route;
+use super::route::{ListStyle, Route};
 use super::{GROUP, JSON, TIMEOUT, VERSION};
 use crate::client::{
     Body, Call, CallFuture, Channel, Failure, Pending, Provider, Request, Response, shared_workers,
@@ -66,13 +67,17 @@ struct RestChannel {
 
 /// Returns the arguments of a call as JSON.
 fn arguments(call: &Call<'_>) -> Result<Vec<Json>, String> {
+    if let Some(http) = call.http {
+        return Ok(http.arguments.to_vec());
+    }
+
     let Some(content) = (call.content)(codec::JSON) else {
         return to_json(
             call.signatures.len(),
             call.required_hessian().map_err(|failure| failure.message)?,
         );
     };
-    match parse_exact_json(&content?).map_err(|error| error.to_string())? {
+    match parse_plain_json(&content?).map_err(|error| error.to_string())? {
         Json::Array(items) if call.shape.parameters.len() != 1 => Ok(items),
         single => Ok(vec![single]),
     }
@@ -83,6 +88,8 @@ fn arguments(call: &Call<'_>) -> Result<Vec<Json>, String> {
 struct Style {
     has_route: bool,
     returns_text: bool,
+    /// Whether the caller interprets every error status itself.
+    returns_status: bool,
 }
 
 impl RestChannel {
@@ -99,6 +106,7 @@ impl RestChannel {
         let route = route
             .map(|text| Route::parse(text, shape.parameters, arguments.len()))
             .transpose()?;
+        let lists = call.http.map_or(ListStyle::Json, |_| ListStyle::Repeated);
         let (verb, uri, body) = match &route {
             None => (
                 "POST",
@@ -120,7 +128,7 @@ impl RestChannel {
                 });
                 (
                     route.verb,
-                    route.expand(&arguments)?,
+                    route.expand(&arguments, lists)?,
                     body.unwrap_or_default(),
                 )
             }
@@ -173,7 +181,11 @@ impl RestChannel {
             fields,
             own.into_iter().filter(|(_, value)| !value.is_empty()),
         );
+        let chosen = call.http.iter().flat_map(|http| http.headers);
+        headers::extend(fields, chosen.map(|(name, value)| (name.as_str(), value)));
+
         let style = Style {
+            returns_status: call.http.is_some(),
             has_route: route.is_some(),
             returns_text: route.is_some() && shape.returns_text,
         };
@@ -239,17 +251,18 @@ impl Style {
         let message = format!("HTTP status {}: {message}", head.status.as_u16());
         // The method behind a route can return any status, so none proves that it was not executed.
         let kind = match head.status {
-            StatusCode::NOT_FOUND if !self.has_route => ErrorKind::NotFound,
-            StatusCode::GATEWAY_TIMEOUT | StatusCode::REQUEST_TIMEOUT => ErrorKind::Timeout,
-            StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE => ErrorKind::Server,
-            _ => {
-                return Ok(Body::Thrown(Box::new(Throwable::new(
-                    STATUS_EXCEPTION,
-                    message,
-                ))));
-            }
+            StatusCode::NOT_FOUND if !self.has_route => Some(ErrorKind::NotFound),
+            StatusCode::GATEWAY_TIMEOUT | StatusCode::REQUEST_TIMEOUT => Some(ErrorKind::Timeout),
+            StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE => Some(ErrorKind::Server),
+            _ => None,
         };
-        Err(Failure::new(kind, message))
+        if let Some(kind) = kind.filter(|_| !self.returns_status) {
+            return Err(Failure::new(kind, message));
+        }
+
+        let mut exception = Throwable::new(STATUS_EXCEPTION, message);
+        add_status(&mut exception, head.status);
+        Ok(Body::Thrown(Box::new(exception)))
     }
 }
 

@@ -4,11 +4,13 @@
 //! route also has its own path, like a JAX-RS method in SOFARPC's `rest` binding.
 
 mod client;
+mod json_call;
 mod plain;
 mod route;
 mod server;
 
 pub(crate) use client::connect;
+pub use json_call::{HttpCall, HttpResponse};
 pub(crate) use plain::decode_plain;
 pub(crate) use server::Rest;
 

@@ -2,7 +2,7 @@
 //! so the JSON has the Java field names.
 
 use diwan_hessian::{Decoder, Dialect, Encode as _, Encoder, Limits};
-use diwan_java::{from_plain_json, from_value, parse_exact_json};
+use diwan_java::{convert_text, from_plain_json, from_value, parse_plain_json};
 use serde_json::Value as Json;
 
 /// Converts the `count` values that `encode` writes to JSON with type markers.
@@ -44,9 +44,9 @@ pub(crate) fn decode_plain<T>(
     limits: Limits,
     decode: for<'de> fn(&mut Decoder<'de>) -> diwan_hessian::Result<T>,
 ) -> Result<T, String> {
-    let json = parse_exact_json(content).map_err(|error| error.to_string())?;
+    let json = parse_plain_json(content).map_err(|error| error.to_string())?;
     let bytes = to_hessian([(&json, None)].into_iter())?;
     let mut decoder = Decoder::with(&bytes, Some(Dialect::Final), limits);
-    decoder.accept_plain_values();
+    decoder.convert_text_with(convert_text);
     decode(&mut decoder).map_err(|error| error.to_string())
 }

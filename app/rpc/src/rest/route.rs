@@ -1,8 +1,6 @@
 //! Routes such as `GET /orders/{id}?verbose={verbose}`. A name in braces is a parameter of the
 //! method, or its index. The parameter that the route does not name is the request body.
 
-use std::borrow::Cow;
-
 use diwan_java::to_plain_json;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::Value as Json;
@@ -20,13 +18,97 @@ enum Part<'a> {
     Parameter(usize),
 }
 
+/// A path segment or the value of a query parameter, such as `acct-{0}`.
+#[derive(Debug)]
+struct Template<'a>(Vec<Part<'a>>);
+
+/// The form of a list in a query.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ListStyle {
+    /// `ids=[1,2]`, which keeps the types of the elements.
+    Json,
+    /// `ids=1&ids=2`, which Spring and JAX-RS expect.
+    Repeated,
+}
+
 #[derive(Debug)]
 pub(super) struct Route<'a> {
     pub(super) verb: &'a str,
-    segments: Vec<Part<'a>>,
-    query: Vec<(&'a str, Part<'a>)>,
+    segments: Vec<Template<'a>>,
+    query: Vec<(&'a str, Template<'a>)>,
     /// The index of the parameter that is the body.
     pub(super) body: Option<usize>,
+}
+
+impl<'a> Template<'a> {
+    /// Parses a template. `index_of` returns the parameter that a name refers to.
+    fn parse(text: &'a str, index_of: &dyn Fn(&str) -> Option<usize>) -> Result<Self, String> {
+        let mut parts = Vec::new();
+        let mut rest = text;
+        while let Some((literal, after)) = rest.split_once('{') {
+            let (name, after) = after.split_once('}').ok_or("a `{` without a `}`")?;
+            let index = index_of(name).ok_or_else(|| format!("no argument for {{{name}}}"))?;
+            parts.extend([Part::Literal(literal), Part::Parameter(index)]);
+            rest = after;
+        }
+        parts.push(Part::Literal(rest));
+
+        parts.retain(|part| *part != Part::Literal(""));
+        Ok(Self(parts))
+    }
+
+    fn parameters(&self) -> impl Iterator<Item = usize> {
+        self.0.iter().filter_map(|part| match part {
+            Part::Parameter(index) => Some(*index),
+            Part::Literal(_) => None,
+        })
+    }
+
+    /// Returns the parameters in `text` by their index, if it matches.
+    fn extract(&self, mut text: &str) -> Option<Vec<(usize, String)>> {
+        let mut found = Vec::new();
+        for (number, part) in self.0.iter().enumerate() {
+            match part {
+                Part::Literal(literal) => text = text.strip_prefix(literal)?,
+                Part::Parameter(index) => {
+                    let end = match &self.0[number + 1..] {
+                        [Part::Literal(last)] => text.strip_suffix(last)?.len(),
+                        [Part::Literal(next), ..] => text.find(next)?,
+                        _ => text.len(),
+                    };
+                    found.push((*index, text[..end].to_owned()));
+                    text = &text[end..];
+                }
+            }
+        }
+        text.is_empty().then_some(found)
+    }
+
+    /// Fills in the parameters. Returns `None` if one of them is null.
+    fn expand(&self, arguments: &[Json]) -> Option<String> {
+        let parts = self.0.iter().map(|part| match part {
+            Part::Literal(literal) => Some((*literal).to_owned()),
+            Part::Parameter(index) => escaped(arguments.get(*index)?),
+        });
+        parts.collect()
+    }
+
+    /// Returns the values of a query parameter.
+    fn query_values(&self, arguments: &[Json], lists: ListStyle) -> Vec<String> {
+        if let ([Part::Parameter(index)], ListStyle::Repeated) = (&self.0[..], lists)
+            && let Some(Json::Array(items)) = arguments.get(*index)
+        {
+            return items.iter().filter_map(escaped).collect();
+        }
+        self.expand(arguments).into_iter().collect()
+    }
+}
+
+/// Formats an argument for a URI. Returns `None` for null.
+fn escaped(argument: &Json) -> Option<String> {
+    let json = to_plain_json(Some(argument).filter(|json| !json.is_null())?);
+    let text = serde_json::from_str::<String>(&json).unwrap_or(json);
+    Some(utf8_percent_encode(&text, ESCAPED).to_string())
 }
 
 impl<'a> Route<'a> {
@@ -40,29 +122,30 @@ impl<'a> Route<'a> {
             .split_once(" /")
             .ok_or_else(|| format!("{text:?} is not a route such as \"GET /a/{{0}}\""))?;
         let (path, query) = uri.split_once('?').unwrap_or((uri, ""));
-        let mut unused: Vec<usize> = (0..count).collect();
-        let mut part = |part: &'a str| {
-            let Some(name) = part
-                .strip_prefix('{')
-                .and_then(|rest| rest.strip_suffix('}'))
-            else {
-                return Ok(Part::Literal(part));
-            };
-            let index = names
-                .iter()
-                .position(|(known, _)| *known == name)
-                .or_else(|| name.parse().ok());
-            let index = index.filter(|index| *index < count);
-            let index =
-                index.ok_or_else(|| format!("the route {text:?} has no argument for {part}"))?;
-            unused.retain(|other| *other != index);
-            Ok::<_, String>(Part::Parameter(index))
+
+        let index_of = |name: &str| {
+            let named = names.iter().position(|(known, _)| *known == name);
+            let index = named.or_else(|| name.parse().ok());
+            index.filter(|index| *index < count)
         };
-        let segments = path.split('/').map(&mut part).collect::<Result<_, _>>()?;
-        let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-        let query = pairs
-            .map(|(key, value)| Ok((key, part(value)?)))
+        let template = |part| {
+            Template::parse(part, &index_of)
+                .map_err(|problem| format!("the route {text:?} has {problem}"))
+        };
+        let segments: Vec<_> = path.split('/').map(template).collect::<Result<_, _>>()?;
+        let query: Vec<_> = query
+            .split('&')
+            .filter(|pair| !pair.is_empty())
+            .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+            .map(|(key, value)| Ok((key, template(value)?)))
             .collect::<Result<_, String>>()?;
+        if query.iter().any(|(key, _)| key.contains('{')) {
+            return Err(format!("the route {text:?} has a parameter in a query key"));
+        }
+
+        let templates = segments.iter().chain(query.iter().map(|(_, value)| value));
+        let used: Vec<usize> = templates.flat_map(Template::parameters).collect();
+        let mut unused: Vec<usize> = (0..count).filter(|it| !used.contains(it)).collect();
         if unused.len() > 1 {
             return Err(format!(
                 "the route {text:?} leaves {} arguments for the body",
@@ -78,76 +161,56 @@ impl<'a> Route<'a> {
     }
 
     /// Returns a key that sorts a route before those that have a parameter where it has a literal.
-    pub(super) fn precedence(&self) -> Vec<bool> {
-        self.segments
-            .iter()
-            .map(|part| matches!(part, Part::Parameter(_)))
-            .collect()
+    pub(super) fn precedence(&self) -> Vec<(bool, bool)> {
+        let rank = |segment: &Template<'_>| {
+            let has_parameter = segment.parameters().next().is_some();
+            (has_parameter, matches!(segment.0[..], [Part::Parameter(_)]))
+        };
+        self.segments.iter().map(rank).collect()
     }
 
-    /// Returns the parameters in a path and query by their index, if the path matches.
-    pub(super) fn extract<'u>(
-        &self,
-        path: &'u str,
-        query: &'u str,
-    ) -> Option<Vec<(usize, Cow<'u, str>)>> {
+    /// Returns the parameters in a path and query by their index, if the path matches. A query
+    /// parameter can occur several times.
+    pub(super) fn extract(&self, path: &str, query: &str) -> Option<Vec<(usize, String)>> {
         let mut segments = path.strip_prefix('/')?.split('/');
         let mut found = Vec::new();
-        for part in &self.segments {
+        for template in &self.segments {
             let segment = percent_decode_str(segments.next()?).decode_utf8_lossy();
-            match part {
-                Part::Literal(literal) if *literal == segment => {}
-                Part::Parameter(index) if !segment.is_empty() => found.push((*index, segment)),
-                _ => return None,
-            }
+            found.extend(template.extract(&segment)?);
         }
+
         // JAX-RS ignores a trailing slash.
-        if !matches!((segments.next(), segments.next()), (None | Some(""), None)) {
+        let is_complete = matches!((segments.next(), segments.next()), (None | Some(""), None));
+        if !is_complete || found.iter().any(|(_, text)| text.is_empty()) {
             return None;
         }
-        for (key, part) in &self.query {
-            let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-            if let (Part::Parameter(index), Some((_, value))) =
-                (part, pairs.find(|(name, _)| name == key))
-            {
-                let spaced = value.replace('+', " ");
-                found.push((
-                    *index,
-                    percent_decode_str(&spaced)
-                        .decode_utf8_lossy()
-                        .into_owned()
-                        .into(),
-                ));
-            }
+
+        for (name, value) in query.split('&').filter_map(|pair| pair.split_once('=')) {
+            let spaced = value.replace('+', " ");
+            let value = percent_decode_str(&spaced).decode_utf8_lossy();
+            let templates = self.query.iter().filter(|(key, _)| *key == name);
+            found.extend(templates.filter_map(|(_, it)| it.extract(&value)).flatten());
         }
         Some(found)
     }
 
     /// Returns the path and query for `arguments`. A null query parameter is left out.
-    pub(super) fn expand(&self, arguments: &[Json]) -> Result<String, String> {
-        let text = |part: &Part<'_>| match part {
-            Part::Literal(literal) => Some((*literal).to_owned()),
-            Part::Parameter(index) => {
-                let json = to_plain_json(arguments.get(*index).filter(|json| !json.is_null())?);
-                let text = serde_json::from_str::<String>(&json).unwrap_or(json);
-                Some(utf8_percent_encode(&text, ESCAPED).to_string())
-            }
-        };
+    pub(super) fn expand(&self, arguments: &[Json], lists: ListStyle) -> Result<String, String> {
         let mut uri = String::new();
-        for part in &self.segments {
+        for segment in &self.segments {
             // These values would address another resource.
             let is_valid = |text: &String| {
-                matches!(part, Part::Literal(_)) || !["", ".", ".."].contains(&text.as_str())
+                segment.parameters().next().is_none() || !["", ".", ".."].contains(&text.as_str())
             };
+            let text = segment.expand(arguments).filter(is_valid);
             uri += "/";
-            uri += &text(part)
-                .filter(is_valid)
-                .ok_or("a path parameter is null, empty or only dots")?;
+            uri += &text.ok_or("a path parameter is null, empty or only dots")?;
         }
-        let pairs = self
-            .query
-            .iter()
-            .filter_map(|(key, part)| Some(format!("{key}={}", text(part)?)));
+
+        let pairs = self.query.iter().flat_map(|(key, template)| {
+            let values = template.query_values(arguments, lists).into_iter();
+            values.map(move |value| format!("{key}={value}"))
+        });
         let query = pairs.collect::<Vec<_>>().join("&");
         Ok(if query.is_empty() {
             uri
@@ -171,6 +234,7 @@ mod tests {
             ("/a", 0, "is not a route"),
             ("GET /a/{1}", 1, "has no argument for {1}"),
             ("POST /a", 2, "leaves 2 arguments"),
+            ("POST /a-{0", 1, "has a `{` without a `}`"),
         ] {
             assert!(
                 Route::parse(route, &[], count)
@@ -182,11 +246,27 @@ mod tests {
         let route = Route::parse("PUT /a/{id}?n={1}", &[("id", true)], 3).unwrap();
         assert_eq!(route.body, Some(2));
         assert_eq!(
-            route.expand(&[json!("x/y"), json!(null)]).unwrap(),
+            route
+                .expand(&[json!("x/y"), json!(null)], ListStyle::Json)
+                .unwrap(),
             "/a/x%2Fy"
         );
-        assert!(route.expand(&[json!(".."), json!(1)]).is_err());
+        assert!(
+            route
+                .expand(&[json!(".."), json!(1)], ListStyle::Json)
+                .is_err()
+        );
         assert_eq!(route.extract("/a/1/2", ""), None);
+    }
+
+    #[test]
+    fn a_parameter_may_be_part_of_a_segment_and_a_list_repeats_its_key() {
+        let route = Route::parse("POST /acct-{0}.{1}?id={2}&dry", &[], 3).unwrap();
+        let arguments = [json!("a/b"), json!({"$decimal": "1.50"}), json!([1, "x y"])];
+
+        let uri = route.expand(&arguments, ListStyle::Repeated).unwrap();
+        assert_eq!(uri, "/acct-a%2Fb.1.50?id=1&id=x%20y&dry=");
+        assert_eq!(route.body, None);
     }
 
     proptest! {
@@ -194,10 +274,10 @@ mod tests {
 
         #[test]
         fn parameters_survive_a_round_trip(id in "[^.].*", name: String, other: String) {
-            let route = Route::parse("GET /a/{0}?name={1}", &[], 2).unwrap();
-            let uri = route.expand(&[json!(id), json!(name)]).unwrap();
+            let route = Route::parse("GET /a/n-{0}.json?name={1}", &[], 2).unwrap();
+            let uri = route.expand(&[json!(id), json!(name)], ListStyle::Json).unwrap();
             let (path, query) = uri.split_once('?').unwrap();
-            prop_assert_eq!(route.extract(path, query), Some(vec![(0, id.into()), (1, name.into())]));
+            prop_assert_eq!(route.extract(path, query), Some(vec![(0, id), (1, name)]));
             let _ = (route.extract(&other, &other), Route::parse(&other, &[], 1));
         }
     }

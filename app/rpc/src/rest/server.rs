@@ -1,6 +1,5 @@
 //! The provider side of REST.
 
-use std::borrow::Cow;
 use std::convert::Infallible;
 use std::fmt::Display;
 use std::future::poll_fn;
@@ -11,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use diwan_hessian::{Dialect, Encode};
-use diwan_java::{parse_exact_json, to_plain_json};
+use diwan_java::{parse_exact_json, parse_plain_json, to_plain_json};
 use diwan_net::{
     CloseReason, Connection, HandOver, Instruction, Protocol, ProtocolWorker, Recognition, Serving,
     Session, Socket, Stats,
@@ -354,17 +353,30 @@ fn parse(body: &[u8]) -> Result<Json, Rejected> {
 fn routed_arguments(
     method: &MethodEntry,
     route: &Route<'_>,
-    parameters: Vec<(usize, Cow<'_, str>)>,
+    parameters: Vec<(usize, String)>,
     body: &[u8],
 ) -> Result<Vec<Json>, Rejected> {
     let declared = method.info.shape.parameters;
     let mut arguments = vec![Json::Null; declared.len()];
     for (index, text) in parameters {
-        let scalar = parse_exact_json(text.as_bytes())
-            .ok()
-            .filter(|_| !declared[index].1);
-        arguments[index] = scalar.unwrap_or_else(|| text.into());
+        let parsed = parse_plain_json(text.as_bytes()).ok();
+        let parsed = parsed.filter(|_| !declared[index].1);
+        let signature = method.descriptor.signatures.get(index);
+        let is_element = signature.is_some_and(|it| is_list(it)) && !text.starts_with('[');
+
+        if is_element {
+            // A Hessian decoder converts a string to the element's type, and serde does not.
+            let element = parsed.filter(|_| method.info.has_json);
+            let element = element.unwrap_or_else(|| text.into());
+            match &mut arguments[index] {
+                Json::Array(items) => items.push(element),
+                first => *first = vec![element].into(),
+            }
+        } else if arguments[index].is_null() {
+            arguments[index] = parsed.unwrap_or_else(|| text.into());
+        }
     }
+
     if let Some(index) = route.body {
         // JAX-RS passes the body to a string parameter as it is.
         arguments[index] = if declared[index].1 {
@@ -374,6 +386,11 @@ fn routed_arguments(
         };
     }
     Ok(arguments)
+}
+
+fn is_list(signature: &str) -> bool {
+    let is_array = signature.starts_with('[') && signature != "[B";
+    is_array || ["java.util.List", "java.util.Set"].contains(&signature)
 }
 
 /// Selects the overload of a method that fits a JSON array of arguments. The array may be omitted

@@ -174,7 +174,8 @@ impl Dispatcher {
         let open = || Decoder::with(arguments, Some(dialect), self.limits);
         let mut decoder = open();
         if are_plain {
-            decoder.accept_plain_values();
+            #[cfg(any(feature = "dubbo", feature = "triple", feature = "rest"))]
+            decoder.convert_text_with(diwan_java::convert_text);
         }
         let count = target
             .found

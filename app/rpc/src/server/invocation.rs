@@ -5,7 +5,9 @@ use std::fmt::Display;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Kind, Limits, Value, ValueRef, array_of};
+use diwan_hessian::{
+    Decoder, Dialect, Encode, Encoder, Kind, Limits, Throwable, Value, ValueRef, array_of,
+};
 use diwan_java::{from_plain_json, generalize, realize};
 use diwan_net::Connection;
 
@@ -187,12 +189,36 @@ impl<R: Respond> Respond for Generalizing<R> {
         message: &dyn Display,
         entries: &[(String, String)],
     ) -> Sent {
-        self.0.exception(hessian, message, entries)
+        let Some(generic) = hessian.and_then(generic_exception) else {
+            return self.0.exception(hessian, message, entries);
+        };
+        self.0.exception(Some(&generic), message, entries)
     }
 
     fn reject(&mut self, rejection: Rejection, message: &str) -> Option<usize> {
         self.0.reject(rejection, message)
     }
+}
+
+/// Wraps an exception, because a generic caller does not have its class.
+fn generic_exception(exception: &dyn Encode) -> Option<Throwable> {
+    const CLASS: &str = "org.apache.dubbo.rpc.service.GenericException";
+
+    let mut bytes = Vec::new();
+    exception.encode(&mut Encoder::new(Dialect::Final, &mut bytes));
+    let mut decoder = Decoder::with(&bytes, Some(Dialect::Final), Limits::default());
+    let thrown = decoder
+        .get::<Throwable>()
+        .ok()
+        .filter(|it| it.class != CLASS)?;
+
+    let mut generic = Throwable::new(CLASS, thrown.to_string());
+    let message = thrown.message.map_or_else(Value::null, Value::str);
+    generic.fields = vec![
+        ("exceptionClass".into(), Value::str(thrown.class)),
+        ("exceptionMessage".into(), message),
+    ];
+    Some(generic)
 }
 
 fn decode(bytes: &[u8]) -> Result<Value<'_>, String> {

@@ -11,7 +11,7 @@ use diwan::rpc::client::{CallOptions, block_on};
 use diwan::rpc::{Binding, Consumer, ConsumerOptions, RpcError};
 
 use diwan_generic::{CallError, MethodCall, SignatureCache, parse_method, parse_service};
-use diwan_java::{from_value, guess, to_value};
+use diwan_java::{from_value, guess, parse_exact_json, to_value};
 
 #[derive(Args)]
 pub(super) struct Call {
@@ -104,8 +104,9 @@ fn call(arguments: &Call) -> Result<Value<'static>, CommandError> {
         ..options
     };
     let (method, declared) = parse_method(&arguments.method).map_err(usage)?;
-    let json: Vec<serde_json::Value> =
-        serde_json::from_str(&arguments.arguments).map_err(|error| {
+    let json: Vec<serde_json::Value> = parse_exact_json(arguments.arguments.as_bytes())
+        .and_then(serde_json::from_value)
+        .map_err(|error| {
             usage(format!(
                 "arguments must be a JSON array such as '[\"Ann\", 7]': {error}"
             ))

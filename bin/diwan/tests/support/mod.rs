@@ -1,6 +1,7 @@
 //! Shorthands that start this package's `diwan` binary through `diwan-testkit`.
 
 pub mod remoting;
+pub mod web;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

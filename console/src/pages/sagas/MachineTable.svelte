@@ -1,7 +1,7 @@
 <script lang="ts">
   import { common, DASH, links, pagedList } from "../../lib";
   import type { MachineList } from "../../lib/api";
-  import { Table } from "../../ui";
+  import { Badge, Table } from "../../ui";
   import { m } from "./messages";
   import StartAction from "./StartAction.svelte";
 
@@ -20,7 +20,10 @@
 >
   {#snippet row(machine)}
     <td><a class="truncate" href={links.machine(machine.name, machine.tenant)}>{machine.name}</a></td>
-    <td>{machine.version || DASH}</td>
+    <td>
+      {machine.version || DASH}
+      {#if machine.errors?.length}<Badge tone="bad" title={machine.errors.join("\n")}>{m.canLoseMoney}</Badge>{/if}
+    </td>
     <td class="muted">{machine.tenant || DASH}</td>
     <td class="num">{machine.states}</td>
     <td class="actions"><StartAction {machine} small /></td>

@@ -100,6 +100,7 @@ export const m = defineMessages({
   ],
   reloaded: ["Reloaded the saga", "已恢复该 Saga"],
 
+  canLoseMoney: ["Can lose money", "可能造成资金损失"],
   states: ["States", "状态数"],
   numberedVersion: [
     (number: number, version: string) => `Revision ${number}${version && ` (version ${version})`}`,

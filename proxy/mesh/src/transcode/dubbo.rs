@@ -22,6 +22,7 @@ pub(super) fn request(call: &Invocation<'_>) -> Transcoded {
     };
     let descriptor = descriptor(call.arguments.iter().map(|(_, class)| class.as_str()));
     let arguments = |encoder: &mut Encoder<'_>| {
+        encoder.adapt_time_classes();
         call.arguments
             .iter()
             .for_each(|(value, _)| value.encode(encoder))

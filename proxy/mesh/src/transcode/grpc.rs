@@ -81,7 +81,7 @@ impl Gateway {
             )
         })?;
         let method = binding.method.clone();
-        let bodies = match parse_json(body)? {
+        let bodies = match parse_json(body, |text| serde_json::from_slice(text))? {
             Some(Json::Array(messages)) if method.is_client_streaming() => {
                 messages.into_iter().map(Some).collect()
             }

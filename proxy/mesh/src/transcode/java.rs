@@ -6,7 +6,7 @@ use std::path::Path;
 
 use diwan_generic::{parse_method, read_types};
 use diwan_hessian::{Throwable, Value};
-use diwan_java::{Types, from_value, to_value};
+use diwan_java::{Types, from_value, parse_exact_json, to_value};
 use hyper::Method;
 use serde_json::{Value as Json, json};
 
@@ -118,7 +118,7 @@ impl Gateway {
                 "methods are called with POST",
             ));
         }
-        let arguments = method.arguments(parse_json(body)?)?;
+        let arguments = method.arguments(parse_json(body, parse_exact_json)?)?;
         let arguments = arguments
             .iter()
             .zip(&method.parameter_types)
@@ -234,9 +234,16 @@ fn has_shape_of(json: &Json, class: &str) -> bool {
             .is_some_and(|name| BOXED.contains(&name));
     match json {
         Json::Null => !is_primitive,
+        _ if is_exact_number(json) => !class.to_ascii_lowercase().ends_with("boolean"),
         Json::Array(_) | Json::Object(_) => !is_simple,
         _ => true,
     }
+}
+
+/// Returns whether `json` is a number that the parser has marked to keep its digits.
+fn is_exact_number(json: &Json) -> bool {
+    let fields = json.as_object().filter(|fields| fields.len() == 1);
+    fields.is_some_and(|it| it.contains_key("$decimal") || it.contains_key("$integer"))
 }
 
 /// Returns the interface in a SOFARPC service name such as `com.x.Echo:1.0`.
@@ -301,6 +308,7 @@ impl JavaMethod {
         let arguments = match body {
             None => Vec::new(),
             Some(Json::Array(arguments)) => arguments,
+            Some(number) if is_exact_number(&number) => vec![number],
             Some(Json::Object(mut named)) if self.parameter_names.len() == count => {
                 let arguments = self
                     .parameter_names

@@ -222,13 +222,16 @@ fn undecodable(problem: impl std::fmt::Display) -> Failure {
 }
 
 /// Parses a JSON body. Returns `None` if it is empty.
-fn parse_json(body: &[u8]) -> Result<Option<Json>, Failure> {
+fn parse_json(
+    body: &[u8],
+    parse: fn(&[u8]) -> serde_json::Result<Json>,
+) -> Result<Option<Json>, Failure> {
     let body = body
         .strip_prefix(b"\xef\xbb\xbf")
         .unwrap_or(body)
         .trim_ascii();
     (!body.is_empty())
-        .then(|| serde_json::from_slice(body))
+        .then(|| parse(body))
         .transpose()
         .map_err(|error| invalid(format!("invalid JSON: {error}")))
 }

@@ -11,6 +11,7 @@ use super::outcome::{self, Done, Outcome};
 use super::program::{Node, Program};
 use super::world::{At, Scenario};
 use crate::engine::{Exception, Status};
+use crate::failure::Superclasses;
 use crate::lang::{Money, StateKind, Task, Work};
 
 /// Maximum number of scenarios to explore.
@@ -31,6 +32,7 @@ pub(super) struct Wrong {
 
 pub(super) struct Explorer<'p, 'a> {
     pub program: &'p Program<'a>,
+    superclasses: &'p Superclasses,
     pub worlds: Vec<Rc<Scenario>>,
     /// For each scenario, its predecessor and a description of the step from there.
     pub from: Vec<(usize, String)>,
@@ -55,9 +57,10 @@ pub(super) struct Explorer<'p, 'a> {
 }
 
 /// Returns the rule violations on all execution paths of a saga.
-pub(super) fn explore(program: &Program<'_>) -> Vec<Wrong> {
+pub(super) fn explore(program: &Program<'_>, superclasses: &Superclasses) -> Vec<Wrong> {
     let mut explorer = Explorer {
         program,
+        superclasses,
         worlds: Vec::new(),
         from: Vec::new(),
         known: HashMap::new(),
@@ -271,7 +274,7 @@ impl Explorer<'_, '_> {
                 let machine = self.program.machine_of(node);
                 let outcomes = self.outcomes.entry(node);
                 let outcomes = outcomes
-                    .or_insert_with(|| outcome::of_task(task, machine))
+                    .or_insert_with(|| outcome::of_task(task, machine, self.superclasses))
                     .clone();
                 for (number, outcome) in outcomes.iter().enumerate() {
                     let is_same = world.marks[node].refused.map(usize::from) == Some(number);

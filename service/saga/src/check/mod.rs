@@ -8,10 +8,12 @@
 //! it would, unless a choice depends on facts that the checker does not have.
 
 mod choose;
+mod exceptions;
 mod explore;
 mod money;
 mod outcome;
 mod program;
+mod request;
 mod structure;
 mod undo;
 mod world;
@@ -20,7 +22,9 @@ use std::fmt;
 
 use serde::Serialize;
 
+use crate::failure::Superclasses;
 use crate::lang::{Fault, Location, Machine, Path, WarningKind, as_plain, load_named};
+pub(crate) use program::moves_money;
 
 /// The source of a saga definition.
 #[derive(Clone, Copy, Debug)]
@@ -71,7 +75,7 @@ pub enum Rule {
     TooLarge,
     /// A state that modifies data may need compensation but has none.
     Uncompensated,
-    /// A call without a response is treated as failed or as successful instead of as unknown.
+    /// A call that may have been executed is treated as failed or as successful instead of as unknown.
     Status,
     /// A state retries its call an excessive number of times.
     Retry,
@@ -216,6 +220,16 @@ impl Loaded {
 /// starts are explored as part of its parent.
 #[must_use]
 pub fn check(sources: &[Source<'_>], strict: bool) -> Vec<Finding> {
+    check_with(sources, strict, &Superclasses::default())
+}
+
+/// Like [`check`], for a node that knows the superclasses of the application's exceptions.
+#[must_use]
+pub fn check_with(
+    sources: &[Source<'_>],
+    strict: bool,
+    superclasses: &Superclasses,
+) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut loaded = Vec::new();
     for source in sources {
@@ -254,8 +268,9 @@ pub fn check(sources: &[Source<'_>], strict: bool) -> Vec<Finding> {
     for one in &loaded {
         let mut found = warnings(one);
         structure::check(one, &mut found);
+        request::check(one, superclasses, &mut found);
         if !one.is_started && is_whole {
-            found.extend(ways(one, &loaded));
+            found.extend(ways(one, &loaded, superclasses));
         }
         for mut finding in found {
             let is_lenient = finding.rule.is_of_money_or_strict() && !one.moves_money && !strict;
@@ -293,7 +308,7 @@ fn warnings(one: &Loaded) -> Vec<Finding> {
     one.machine.warnings.iter().map(finding).collect()
 }
 
-fn ways(one: &Loaded, loaded: &[Loaded]) -> Vec<Finding> {
+fn ways(one: &Loaded, loaded: &[Loaded], superclasses: &Superclasses) -> Vec<Finding> {
     let find = |name: &str| {
         let found = loaded.iter().find(|other| *other.machine.name == *name);
         found.map(|found| &found.machine)
@@ -303,7 +318,7 @@ fn ways(one: &Loaded, loaded: &[Loaded]) -> Vec<Finding> {
         return vec![one.finding(Rule::TooLarge, None, message)];
     };
     let moves_money = program.moves_money();
-    let found = explore::explore(&program).into_iter();
+    let found = explore::explore(&program, superclasses).into_iter();
     let finding = |wrong: explore::Wrong| {
         let machine = program.machine_of(wrong.node);
         let owner = loaded

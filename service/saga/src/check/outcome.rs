@@ -1,12 +1,12 @@
 //! The possible outcomes of a call. Each has the status that the engine derives from the state's
 //! rules (`engine/settle.rs`) and the call's actual effect.
 
-use std::sync::Arc;
-
 use serde_json::{Map, Value};
 
+use super::exceptions::{REFUSES, Raised, possible_exceptions};
 use crate::engine::{Exception, Kind, Status};
 use crate::expr::{Expr, Root, Vars};
+use crate::failure::{Effect, Superclasses};
 use crate::lang::{Choice, StateKind, StatusWhen, Task, Work};
 
 /// The checker's knowledge of a value.
@@ -80,30 +80,15 @@ pub(super) struct Outcome {
     /// Whether the participant rejected the call.
     pub refuses: bool,
     /// Description of the outcome, shown in the path of a finding.
-    pub how: &'static str,
+    pub how: String,
 }
 
-const REFUSES: &str = "rejects the call";
 const FALSE: &str = "returns false";
 const FAILED: &str = "returns a failure";
 
-/// Placeholder for any exception class that the definition does not name.
-const REFUSED: &str = "com.example.Refused";
-
-fn no_answer() -> Exception {
-    Exception::no_answer()
-}
-
-fn not_reached() -> Exception {
-    Exception {
-        kind: Kind::Connect,
-        ..Exception::business("java.net.ConnectException", "Connection refused")
-    }
-}
-
 /// Returns the status that the task's rules assign to an exception, and whether evaluating them is
 /// an engine error.
-fn of_exception(task: &Task, exception: &Exception) -> (Status, bool) {
+pub(super) fn of_exception(task: &Task, exception: &Exception) -> (Status, bool) {
     let changes = task.is_for_update || task.is_for_compensation;
     let unclear = if task.is_for_update {
         Status::Unknown
@@ -130,11 +115,6 @@ fn of_exception(task: &Task, exception: &Exception) -> (Status, bool) {
     } else {
         (Status::Failed, false)
     }
-}
-
-/// Returns the status that the task's rules assign to a call without a response.
-pub(super) fn of_no_answer(task: &Task) -> Status {
-    of_exception(task, &no_answer()).0
 }
 
 /// Returns the status that the task's rules assign to a result, and whether that is an engine
@@ -220,7 +200,11 @@ fn answers(task: &Task, choices: &[&Choice]) -> Vec<Value> {
 }
 
 /// Returns all possible outcomes of a service call or a script.
-pub(super) fn of_task(task: &Task, machine: &crate::lang::Machine) -> Vec<Outcome> {
+pub(super) fn of_task(
+    task: &Task,
+    machine: &crate::lang::Machine,
+    superclasses: &Superclasses,
+) -> Vec<Outcome> {
     let mut all = Vec::new();
     if let Work::Service(service) = &task.work
         && service.is_async
@@ -245,7 +229,7 @@ pub(super) fn of_task(task: &Task, machine: &crate::lang::Machine) -> Vec<Outcom
         })
         .collect();
     results(task, &answers(task, &choices), &mut all);
-    exceptions(task, &mut all);
+    all.extend(exceptions(task, superclasses));
     if let Some(repeat) = &task.repeat {
         let whole = Expr::parse("[nrOfInstances] == [nrOfCompletedInstances]");
         let ends_early =
@@ -259,7 +243,7 @@ pub(super) fn of_task(task: &Task, machine: &crate::lang::Machine) -> Vec<Outcom
                     Status::Failed => Status::Unknown,
                     status => status,
                 },
-                how: "is executed for only some elements",
+                how: "is executed for only some elements".into(),
                 ..outcome.clone()
             })
             .collect();
@@ -268,7 +252,7 @@ pub(super) fn of_task(task: &Task, machine: &crate::lang::Machine) -> Vec<Outcom
     all
 }
 
-fn value(status: Status, done: Done, result: Facts, how: &'static str) -> Outcome {
+fn value(status: Status, done: Done, result: Facts, how: &str) -> Outcome {
     Outcome {
         status,
         done,
@@ -276,7 +260,7 @@ fn value(status: Status, done: Done, result: Facts, how: &'static str) -> Outcom
         is_engines: false,
         result,
         refuses: how == REFUSES || how == FALSE || how == FAILED,
-        how,
+        how: how.to_owned(),
     }
 }
 
@@ -339,36 +323,62 @@ fn results(task: &Task, answers: &[Value], all: &mut Vec<Outcome>) {
     }
 }
 
-fn exceptions(task: &Task, all: &mut Vec<Outcome>) {
-    let of_rules = task.status.iter().filter_map(|rule| match &rule.when {
-        StatusWhen::Exception(class) => Some(class),
-        StatusWhen::Expr(_) => None,
-    });
-    let of_catches = task.catch.iter().flat_map(|catch| &catch.exceptions);
-    let mut named: Vec<&Arc<str>> = of_rules.chain(of_catches).collect();
-    named.sort();
-    named.dedup();
-    // Participants are assumed not to reject a call with an exception class from Java's standard
-    // library.
-    let named = named
-        .into_iter()
-        .filter(|class| !class.starts_with("java."));
-    let mut thrown = vec![
-        (Exception::business(REFUSED, "refused"), Done::No, REFUSES),
-        (not_reached(), Done::No, "is unreachable"),
-    ];
-    thrown.extend(named.map(|class| (Exception::business(class, "refused"), Done::No, REFUSES)));
-    if !matches!(task.work, Work::Script(_)) {
-        thrown.push((no_answer(), Done::Yes, "is executed but does not respond"));
-        thrown.push((no_answer(), Done::No, "does not respond"));
-    }
-    for (exception, done, how) in thrown {
-        let (status, is_engines) = of_exception(task, &exception);
-        all.push(Outcome {
-            exception: Some(exception),
-            is_engines,
-            ..value(status, done, Facts::nothing(), how)
-        });
+/// Returns the outcomes with an exception, without those that the saga cannot tell apart.
+fn exceptions(task: &Task, superclasses: &Superclasses) -> Vec<Outcome> {
+    let mut seen = Vec::new();
+    let is_new = |outcome: &Outcome| {
+        let exception = outcome.exception.as_ref();
+        let key = (
+            (
+                outcome.status,
+                outcome.done,
+                outcome.is_engines,
+                outcome.refuses,
+            ),
+            exception.map(|it| (it.is_of_network(), caught(task, it))),
+        );
+
+        let is_new = !seen.contains(&key);
+        if is_new {
+            seen.push(key);
+        }
+        is_new
+    };
+
+    let raised = possible_exceptions(task, superclasses).into_iter();
+    let outcomes = raised.flat_map(|raised| of_raised(task, &raised));
+    outcomes.filter(is_new).collect()
+}
+
+fn of_raised(task: &Task, raised: &Raised) -> Vec<Outcome> {
+    let (status, is_engines) = of_exception(task, &raised.exception);
+    let without_effect = Outcome {
+        exception: Some(raised.exception.clone()),
+        is_engines,
+        refuses: raised.effect == Effect::Rejected,
+        ..value(status, Done::No, Facts::nothing(), &raised.how)
+    };
+
+    let (status, how) = match (raised.effect, status) {
+        (Effect::Unknown, _) => (status, format!("is executed but {}", raised.how)),
+        // A retry or a new leader has repeated the call. The engine remembers the doubt.
+        (Effect::NoneInThisAttempt, Status::Failed | Status::Unknown) if task.is_for_update => (
+            Status::Unknown,
+            format!("is executed but {} when it is repeated", raised.how),
+        ),
+        _ => return vec![without_effect],
+    };
+    let with_effect = Outcome {
+        status,
+        done: Done::Yes,
+        how,
+        ..without_effect.clone()
+    };
+
+    if raised.effect == Effect::Unknown {
+        vec![with_effect, without_effect]
+    } else {
+        vec![without_effect, with_effect]
     }
 }
 

@@ -165,6 +165,6 @@ impl<'a> Program<'a> {
     }
 }
 
-pub(super) fn moves_money(machine: &Machine) -> bool {
+pub(crate) fn moves_money(machine: &Machine) -> bool {
     machine.states.iter().any(|state| state.money.is_some())
 }

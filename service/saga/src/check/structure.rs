@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Finding, Loaded, Rule, Severity, outcome};
+use super::{Finding, Loaded, Rule, Severity};
 use crate::engine::Status;
 use crate::lang::{Machine, Money, State, StateId, StateKind, StatusRule, Task, Work, successors};
 
@@ -185,18 +185,6 @@ fn calls(one: &Loaded, state: &State, task: &Task, findings: &mut Vec<Finding>) 
     };
     let undoes = task.is_for_compensation;
     let changes = (task.is_for_update || state.money.is_some()) && !undoes;
-    let status = outcome::of_no_answer(task);
-    let as_what = match status {
-        Status::Failed if changes => Some("failed"),
-        Status::Succeeded | Status::Skipped if changes || undoes => Some("successful"),
-        _ => None,
-    };
-    if let Some(as_what) = as_what {
-        let message = format!(
-            "a call of `{name}` without a response is treated as {as_what}: map it to UN (unknown)"
-        );
-        findings.push(one.finding(Rule::Status, Some(name), message));
-    }
     if state.money.is_some() && !undoes && !task.is_for_update {
         let message = format!(
             "`{name}` moves money but does not set `IsForUpdate`, so an unknown outcome is treated as failed"

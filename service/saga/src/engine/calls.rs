@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::command::{Args, Call, CallId, Effect, Outcome};
 use super::decide;
-use super::exception::{Code, Exception};
+use super::exception::Exception;
 use super::saga::{Pending, Saga, Waits, bytes};
 use super::settle::Result;
 use super::status::Status;
@@ -93,12 +93,7 @@ impl Step<'_> {
         pending.is_doubtful |= pending.epoch != self.world.epoch;
         let exception = match outcome {
             Outcome::Value(value) if bytes(&value) > self.world.config.value_bytes_max => {
-                // The call was executed, so report an unknown outcome instead of a failure.
-                let message = "the result of the call exceeds the size limit";
-                Exception {
-                    kind: super::Kind::ReadTimeout,
-                    ..Exception::engine(Code::TooLarge, message)
-                }
+                Exception::result_too_large()
             }
             Outcome::Value(value) => {
                 let output = Some(value).filter(|value| !value.is_null());

@@ -139,6 +139,16 @@ impl Exception {
         }
     }
 
+    /// Creates the exception for a result that cannot be stored. The call was executed, so its outcome
+    /// is unknown instead of failed.
+    pub(crate) fn result_too_large() -> Self {
+        let message = "the result of the call exceeds the size limit";
+        Self {
+            kind: Kind::ReadTimeout,
+            ..Self::engine(Code::TooLarge, message)
+        }
+    }
+
     pub(super) fn engine(code: Code, message: impl Into<String>) -> Self {
         Self {
             code: Some(code),

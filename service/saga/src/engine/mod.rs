@@ -6,6 +6,7 @@
 //! The engine behaves like Seata's unless a comment says otherwise. Comments cite the source of
 //! each rule in `apache/incubator-seata:saga/seata-saga-engine`.
 
+mod call_context;
 mod calls;
 mod command;
 mod compensate;
@@ -31,6 +32,7 @@ mod step;
 mod task;
 mod timers;
 
+pub use call_context::CallContext;
 pub use command::{
     Args, Call, CallId, Command, Effect, Ended, MachineId, Outcome, Refused, Reply, SagaKey,
 };

@@ -8,11 +8,11 @@ use serde_json::{Map, Value};
 
 use super::command::Args;
 use super::exception::{Code, Exception};
-use super::saga::{Operation, Pending, Waits, bytes};
+use super::saga::{Operation, Pending, Saga, Waits, bytes};
 use super::settle::Result;
 use super::step::{Flow, Step, Work as Errand};
 use crate::expr::{EvalError, Sequence, Template, Variable};
-use crate::lang::{StateId, Task, Work};
+use crate::lang::{Machine, StateId, Task, Work};
 
 /// Index and value of a loop element.
 pub(super) type Element = (u32, Arc<Value>);
@@ -51,7 +51,7 @@ impl Step<'_> {
                 "the saga's history has reached the maximum number of records".into(),
             );
         }
-        let over = self.variables_over(id, element.as_ref(), compensates);
+        let over = variables_over(self.saga, machine, id, element.as_ref(), compensates);
         let mut sequence = Sequence {
             saga: &self.saga.id,
             next: &mut self.saga.sequence,
@@ -117,44 +117,6 @@ impl Step<'_> {
             }
             _ => self.throw(code, message),
         }
-    }
-
-    /// Returns the variables of a loop element, which override the saga's.
-    ///
-    /// A compensation sees the element and the output of the record that it compensates. Seata
-    /// loses both, so its compensation cannot tell what to undo.
-    fn variables_over(
-        &self,
-        id: StateId,
-        element: Option<&Element>,
-        compensates: Option<u32>,
-    ) -> Vec<Variable> {
-        let of_loop = |state: StateId, (index, value): &Element| {
-            let repeat = self.machine.state(state).task()?.repeat.as_ref()?;
-            Some(vec![
-                (Arc::clone(&repeat.index), Value::from(*index).into()),
-                (Arc::clone(&repeat.element), value.clone()),
-            ])
-        };
-        if let Some(element) = element {
-            return of_loop(id, element).unwrap_or_default();
-        }
-        let Some(record) = compensates.map(|number| &self.saga.records[number as usize]) else {
-            return Vec::new();
-        };
-        let Some(mut over) = record
-            .element
-            .as_ref()
-            .and_then(|element| of_loop(record.state, element))
-        else {
-            return Vec::new();
-        };
-        if let (Some(task), Some(output)) =
-            (self.machine.state(record.state).task(), &record.output)
-        {
-            over.extend(outputs(&task.output, output, &self.saga.id, &mut 0).unwrap_or_default());
-        }
-        over
     }
 
     /// Dispatches a task's work: a service call or an operation on a child saga.
@@ -229,6 +191,43 @@ impl Step<'_> {
         self.world.work.push_back(errand);
         Flow::Wait
     }
+}
+
+/// Returns the variables of a loop element, which override the saga's.
+///
+/// A compensation sees the element and the output of the record that it compensates. Seata
+/// loses both, so its compensation cannot tell what to undo.
+pub(super) fn variables_over(
+    saga: &Saga,
+    machine: &Machine,
+    id: StateId,
+    element: Option<&Element>,
+    compensates: Option<u32>,
+) -> Vec<Variable> {
+    let of_loop = |state: StateId, (index, value): &Element| {
+        let repeat = machine.state(state).task()?.repeat.as_ref()?;
+        Some(vec![
+            (Arc::clone(&repeat.index), Value::from(*index).into()),
+            (Arc::clone(&repeat.element), value.clone()),
+        ])
+    };
+    if let Some(element) = element {
+        return of_loop(id, element).unwrap_or_default();
+    }
+    let Some(record) = compensates.map(|number| &saga.records[number as usize]) else {
+        return Vec::new();
+    };
+    let Some(mut over) = record
+        .element
+        .as_ref()
+        .and_then(|element| of_loop(record.state, element))
+    else {
+        return Vec::new();
+    };
+    if let (Some(task), Some(output)) = (machine.state(record.state).task(), &record.output) {
+        over.extend(outputs(&task.output, output, &saga.id, &mut 0).unwrap_or_default());
+    }
+    over
 }
 
 pub(super) fn outputs(

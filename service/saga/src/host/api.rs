@@ -12,6 +12,8 @@ use diwan_admin::saga::{
 };
 use diwan_admin::server::{Call, Handlers, Reply};
 use diwan_admin::{ApiError, ErrorCode, ListQuery, Page, Period};
+use diwan_java::parse_exact_json;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use super::view::{is_stuck, machine_name};
@@ -131,8 +133,18 @@ fn details(saga: SagaView) -> Json<SagaDetails> {
     })
 }
 
+/// Parses a request that contains variables, without rounding their numbers.
+fn parse_with_variables<T: DeserializeOwned>(hosts: &Hosts, body: &[u8]) -> serde_json::Result<T> {
+    // This parser's errors name a position in the body.
+    let rounded = serde_json::from_slice(body)?;
+    if !hosts.iter().all(|host| host.shared().knows_java()) {
+        return Ok(rounded);
+    }
+    serde_json::from_value(parse_exact_json(body)?)
+}
+
 /// Parses the body like axum's `Json` extractor, whose statuses 415 and 422 are released.
-fn start_request(call: &Call) -> Result<StartSaga, ApiError> {
+fn start_request(hosts: &Hosts, call: &Call) -> Result<StartSaga, ApiError> {
     let content_type = call.headers().get(header::CONTENT_TYPE);
     let content_type = content_type.and_then(|value| value.to_str().ok());
     let media_type = content_type.and_then(|value| value.split(';').next());
@@ -145,7 +157,7 @@ fn start_request(call: &Call) -> Result<StartSaga, ApiError> {
             message,
         ));
     }
-    serde_json::from_slice(&call.body).map_err(|error| {
+    parse_with_variables(hosts, &call.body).map_err(|error| {
         if error.is_data() {
             ApiError::with_status(StatusCode::UNPROCESSABLE_ENTITY, error)
         } else {
@@ -155,7 +167,7 @@ fn start_request(call: &Call) -> Result<StartSaga, ApiError> {
 }
 
 async fn start(hosts: Hosts, call: Call) -> Reply<SagaDetails> {
-    let mut request = start_request(&call)?;
+    let mut request = start_request(&hosts, &call)?;
     let trace = call.headers().get(TRACE_HEADER);
     if let Some(trace) = trace.and_then(|trace| trace.to_str().ok()) {
         request.params.insert(TRACE.to_owned(), trace.into());
@@ -292,7 +304,11 @@ async fn show(hosts: Hosts, call: Call) -> Reply<SagaDetails> {
 
 async fn operate(hosts: Hosts, call: Call) -> Reply<SagaId> {
     let (id, operation) = (call.path("id").to_owned(), call.path("operation"));
-    let params: Map<String, Value> = call.json_or_default()?;
+    let params: Map<String, Value> = if call.body.is_empty() {
+        Map::new()
+    } else {
+        parse_with_variables(&hosts, &call.body).map_err(ApiError::invalid)?
+    };
     tracing::info!(
         saga = id,
         operation,

@@ -1,5 +1,6 @@
 //! The HTTP API for saga definitions.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Json;
@@ -10,7 +11,8 @@ use diwan_admin::server::{Call, Reply};
 use diwan_admin::{ApiError, Empty};
 
 use super::Hosts;
-use crate::check::{Severity, Source};
+use super::stored_checks::DefinitionKey;
+use crate::check::{Severity, Source, check_with};
 use crate::draw::layout;
 use crate::lang::{Machine, load};
 
@@ -23,6 +25,7 @@ fn describe(tenant: &str, machine: &Machine) -> SagaMachine {
         tenant: tenant.to_owned(),
         version: machine.version.clone(),
         states: machine.states.len(),
+        errors: Vec::new(),
     }
 }
 
@@ -33,29 +36,50 @@ pub(super) async fn define(hosts: Hosts, call: Call) -> Reply<Empty> {
     Ok(Json(Empty {}))
 }
 
+impl Hosts {
+    /// Returns the latest version of each definition.
+    fn latest_definitions(&self) -> BTreeMap<DefinitionKey, Arc<Machine>> {
+        let mut latest = BTreeMap::<DefinitionKey, _>::new();
+        // Every log has all definitions.
+        while let Some(first) = self.iter().next() {
+            let sagas = first.shared().lock();
+            let after = latest.keys().next_back();
+            let after = after.map(|(tenant, name)| (&**tenant, &**name));
+            let chunk: Vec<_> = sagas
+                .latest_machines(after)
+                .take(MACHINES_PER_LOCK)
+                .map(|(tenant, machine)| ((tenant.clone(), machine.name.clone()), machine.clone()))
+                .collect();
+            drop(sagas);
+
+            if chunk.is_empty() {
+                break;
+            }
+            latest.extend(chunk);
+        }
+        latest
+    }
+
+    /// Returns the checker's errors for each stored definition that can lose money, by tenant and
+    /// name.
+    pub async fn rejected_definitions(&self) -> BTreeMap<(Arc<str>, Arc<str>), Vec<String>> {
+        let hosts = self.clone();
+        let check = move || hosts.checks.errors(&hosts.latest_definitions());
+        tokio::task::spawn_blocking(check).await.unwrap_or_default()
+    }
+}
+
 pub(super) async fn machines(hosts: Hosts, call: Call) -> Reply<MachineList> {
     let query = call.list()?;
-    let mut latest: Vec<(Arc<str>, Arc<Machine>)> = Vec::new();
-    // Every log has all definitions.
-    while let Some(first) = hosts.iter().next() {
-        let sagas = first.shared().lock();
-        let after = latest.last().map(|(tenant, last)| (&**tenant, &*last.name));
-        let chunk = sagas.latest_machines(after).take(MACHINES_PER_LOCK);
-        let chunk: Vec<_> = chunk
-            .map(|(tenant, machine)| (Arc::clone(tenant), Arc::clone(machine)))
-            .collect();
-        drop(sagas);
-        if chunk.is_empty() {
-            break;
-        }
-        latest.extend(chunk);
-    }
-    latest.retain(|(tenant, machine)| query.matches(&machine.name) || query.matches(tenant));
+    let mut rejected = hosts.rejected_definitions().await;
+    let mut latest = Vec::from_iter(hosts.latest_definitions());
+    latest.retain(|((tenant, name), _)| query.matches(name) || query.matches(tenant));
+
     let page = query.page(latest);
-    let machines = page
-        .items
-        .iter()
-        .map(|(tenant, machine)| describe(tenant, machine));
+    let machines = page.items.iter().map(|(key, machine)| SagaMachine {
+        errors: rejected.remove(key).unwrap_or_default(),
+        ..describe(&key.0, machine)
+    });
     Ok(Json(MachineList {
         machines: machines.collect(),
         more: page.more,
@@ -84,10 +108,14 @@ pub(super) async fn machine(hosts: Hosts, call: Call) -> Reply<SagaDefinition> {
     }))
 }
 
-pub(super) async fn check(_: Hosts, call: Call) -> Reply<SagaCheck> {
+pub(super) async fn check(hosts: Hosts, call: Call) -> Reply<SagaCheck> {
     let check = move || {
         let text = str::from_utf8(&call.body).map_err(ApiError::invalid)?;
-        let findings = crate::check::check(&[Source { file: "", text }], false);
+        let findings = check_with(
+            &[Source { file: "", text }],
+            false,
+            &hosts.checks.superclasses,
+        );
         let findings = findings.into_iter().map(|finding| SagaFinding {
             severity: if finding.severity == Severity::Error {
                 "error"

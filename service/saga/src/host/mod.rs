@@ -7,6 +7,7 @@ mod api;
 mod definitions;
 mod log;
 mod spread;
+mod stored_checks;
 mod view;
 
 use std::collections::HashMap;

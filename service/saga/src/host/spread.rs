@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use super::stored_checks::StoredChecks;
 use super::{Counts, Host, HostError, SagaView, Start, Summary};
 use crate::engine::{Command, Saga, Sagas};
+use crate::failure::Superclasses;
 
 /// The hosts of all saga logs. Cheap to clone.
 #[derive(Clone)]
@@ -13,6 +15,7 @@ pub struct Hosts {
     all: Arc<[Host]>,
     /// Whether the first log has confirmed the number of logs.
     agreed: Arc<AtomicBool>,
+    pub(super) checks: Arc<StoredChecks>,
 }
 
 impl Hosts {
@@ -23,6 +26,17 @@ impl Hosts {
         Self {
             all: all.into(),
             agreed: Arc::default(),
+            checks: Arc::default(),
+        }
+    }
+
+    /// Sets the superclasses with which definitions are checked. They should be those that the
+    /// invoker reports.
+    #[must_use]
+    pub fn with_superclasses(self, superclasses: Superclasses) -> Self {
+        Self {
+            checks: Arc::new(StoredChecks::new(superclasses)),
+            ..self
         }
     }
 

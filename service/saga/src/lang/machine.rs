@@ -219,6 +219,8 @@ pub struct Task {
     pub status: Vec<StatusRule>,
     /// Loop that runs the task once for each element of a collection.
     pub repeat: Option<Loop>,
+    /// Timeout and headers, if the task calls a participant.
+    pub call: super::CallSettings,
 }
 
 /// Work that a task performs.

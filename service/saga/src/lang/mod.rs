@@ -2,6 +2,7 @@
 //! [`Machine`] or a [`LoadError`] with a location.
 
 mod attributes;
+mod call_settings;
 mod designer;
 mod fork;
 mod keys;
@@ -14,6 +15,7 @@ mod rules;
 mod state;
 mod task;
 
+pub use call_settings::CallSettings;
 pub(crate) use designer::as_plain;
 pub use location::{Location, Path};
 pub use machine::{

@@ -10,7 +10,7 @@ use super::location::Path;
 use super::machine::{Catch, Loop, Retry, StatusRule, StatusWhen, Task, Work};
 use super::parse::note_unknown;
 use super::state::Names;
-use super::{Fault, WarningKind, keys};
+use super::{CallSettings, Fault, WarningKind, keys};
 use crate::engine::Status;
 use crate::expr::{Dialect, Language, Template};
 
@@ -36,6 +36,7 @@ impl Task {
             output: Vec::new(),
             status: Vec::new(),
             repeat: None,
+            call: CallSettings::default(),
         }
     }
 }
@@ -77,6 +78,7 @@ pub(super) fn read(
             .collect::<Result<_, _>>()?;
     }
     task.output = output(object, names)?;
+    task.call = CallSettings::read(object, names.language);
     if let Some(rules) = object.object("Status")? {
         task.status = status(&rules, names, doubts)?;
     }

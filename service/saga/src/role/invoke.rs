@@ -1,5 +1,6 @@
 //! Calls to saga participants, which are SOFARPC, Dubbo or HTTP services.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,22 +8,24 @@ use std::time::Duration;
 
 use diwan_generic::{CallError, MethodCall, SignatureCache};
 use diwan_hessian::{Throwable, Value};
-use diwan_java::Types;
-use diwan_java::{from_value, from_value_as_before};
+use diwan_java::{Types, from_value, from_value_as_before};
 use diwan_rpc::client::CallOptions;
-use diwan_rpc::{Binding, ErrorKind, RpcError};
+use diwan_rpc::{Binding, ErrorKind, HttpCall, HttpResponse, RpcError};
 use diwan_trace::{SpanContext, Tracer, in_span, traced_at};
+use serde_json::Value as Json;
 use tokio::time::Instant;
 
 use super::beans::Beans;
 use super::concurrency::ConcurrencyLimit;
-use super::locate::{Located, Locator, binding_of};
-use crate::engine::{Call, Exception, Kind, Outcome};
+use super::http::{SecretHeaders, headers_of, route_of};
+use super::locate::{Located, Locator, binding_of, exceptions_of};
+use crate::engine::{Call, CallContext, Kind, Outcome};
+use crate::failure::{Failure, Superclasses};
 use crate::host::{Invoker, Promise, Shared, TRACE};
 
-/// Timeout of one call to a participant. A timed-out call is retried by its state's `Retry` rules
-/// or by recovery.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout of one call to a participant, unless its state has one. A timed-out call is retried by
+/// its state's `Retry` rules or by recovery.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Error message for a call that timed out in the queue and was never sent.
 const WAITED: &str =
@@ -38,9 +41,11 @@ pub(crate) struct Participants {
     /// Cache of resolved bean names.
     meant: Arc<Mutex<HashMap<String, String>>>,
     types: Arc<Types>,
+    superclasses: Arc<Superclasses>,
+    secret_headers: Arc<SecretHeaders>,
     /// Whether all members of the logs support tagged Java values.
     knows_java: Arc<AtomicBool>,
-    /// Engine state of all logs, used to look up a saga's trace context.
+    /// Engine state of all logs, used to look up the context of a call.
     sagas: Arc<[Shared]>,
 }
 
@@ -52,13 +57,21 @@ struct Participant {
 }
 
 impl Participants {
-    pub(super) fn new(locator: Locator, beans: Beans, types: Types, sagas: Vec<Shared>) -> Self {
+    pub(super) fn new(
+        locator: Locator,
+        beans: Beans,
+        types: Types,
+        secret_headers: SecretHeaders,
+        sagas: Vec<Shared>,
+    ) -> Self {
         Self {
             locator: Arc::new(locator),
             services: Arc::default(),
             beans,
             meant: Arc::default(),
+            superclasses: Arc::new(Superclasses::new(types.superclasses())),
             types: Arc::new(types),
+            secret_headers: Arc::new(secret_headers),
             knows_java: Arc::default(),
             sagas: sagas.into(),
         }
@@ -79,12 +92,39 @@ impl Participants {
         Some(Arc::new(context.after_children(call.id.number)))
     }
 
-    /// Returns the participant for a service name or bean name.
-    async fn find(&self, name: &str, binding: Binding) -> Result<Arc<Participant>, String> {
+    /// Returns the name of a call's service after its mapping, and its binding. The name has a scheme
+    /// unless the binding is Bolt.
+    fn target<'a>(&'a self, call: &'a Call) -> Result<(Cow<'a, str>, Binding), String> {
+        let kind = &call.service.kind;
+        let binding =
+            binding_of(kind).ok_or_else(|| format!("unsupported ServiceType `{kind}`"))?;
+        let name = &*call.service.name;
         let name = self.beans.configured(name).unwrap_or(name);
-        if binding != Binding::Bolt && !name.contains("://") {
-            return self.participant(&format!("{binding}:///{name}"));
-        }
+
+        Ok(match name.split_once("://") {
+            Some((scheme, _)) => (name.into(), binding_of(scheme).unwrap_or(binding)),
+            None if binding == Binding::Bolt => (name.into(), binding),
+            None if kind.eq_ignore_ascii_case("https") => {
+                (format!("https:///{name}").into(), binding)
+            }
+            None => (format!("{binding}:///{name}").into(), binding),
+        })
+    }
+
+    /// Reads from the context of a call, unless its saga no longer waits for it.
+    fn in_context<T>(
+        &self,
+        call: &Call,
+        read: impl Fn(&CallContext<'_>) -> Result<T, String>,
+    ) -> Result<T, Failed> {
+        let mut logs = self.sagas.iter();
+        let found = logs.find_map(|sagas| sagas.lock().call_context(call).as_ref().map(&read));
+        let found = found.unwrap_or_else(|| Err("the saga no longer waits for the call".into()));
+        found.map_err(not_called)
+    }
+
+    /// Returns the participant for a service name or bean name.
+    async fn find(&self, name: &str) -> Result<Arc<Participant>, String> {
         if !Beans::is_bean(name) || self.locator.registry.is_none() {
             return self.participant(name);
         }
@@ -114,6 +154,10 @@ impl Participants {
         });
         services.insert(name.to_owned(), participant.clone());
         Ok(participant)
+    }
+
+    pub(super) fn superclasses(&self) -> &Superclasses {
+        &self.superclasses
     }
 
     /// Enables tagged Java values, which all members of the logs now support.
@@ -148,15 +192,7 @@ impl Invoker for Participants {
             if is_traced {
                 diwan_trace::set("saga.id", call.saga.to_string());
             }
-            let participant = match binding_of(&call.service.kind) {
-                Some(binding) => all.find(&call.service.name, binding).await,
-                None => Err(format!("unsupported ServiceType `{}`", call.service.kind)),
-            };
-            let knows_java = all.knows_java.load(Relaxed);
-            match invoke(participant, &call, &all.types, knows_java).await {
-                Ok(value) => Outcome::Value(value.into()),
-                Err(exception) => Outcome::Exception(exception),
-            }
+            all.outcome_of(&call).await
         };
         let has_failed = |outcome: &Outcome| matches!(outcome, Outcome::Exception(_));
         match (trace, name) {
@@ -169,139 +205,200 @@ impl Invoker for Participants {
     }
 }
 
-async fn invoke(
-    participant: Result<Arc<Participant>, String>,
-    call: &Call,
-    types: &Types,
-    knows_java: bool,
-) -> Result<serde_json::Value, Exception> {
-    let not_called = |why: String| {
-        exception(
-            "com.alipay.sofa.rpc.core.exception.SofaRouteException",
-            why,
-            Kind::Connect,
-        )
-    };
-    let participant = participant.map_err(not_called)?;
-    // Finish early enough for the outcome to reach the engine before its call timeout.
-    let until = Instant::now() + Duration::from_millis(call.left_ms / 10 * 9);
-    let service = &participant.service;
-    let mut sought = MethodCall {
-        interface: &service.interface,
-        method: &call.service.method,
-        arguments: &call.args,
-        declared: call.service.parameter_types.as_deref(),
-        types,
-        fills: true,
-    };
-    let (route, any_types);
-    if let Some(prefix) = &service.http_prefix {
-        let (verb, path) = sought
-            .method
-            .split_once(" /")
-            .unwrap_or(("POST", sought.method.trim_start_matches('/')));
-        route = format!("{verb} {prefix}/{path}");
-        // JSON has no signatures to search for.
-        any_types = vec!["java.lang.Object".to_owned(); call.args.len()];
-        (sought.method, sought.declared) = (&route, Some(&any_types[..]));
-    }
-    let (consumer, method) = (&service.consumer, sought.method);
-    let limit = &participant.limit;
-    let attempt = |signature: Vec<String>, values: Vec<Value<'static>>| async move {
-        let signature: Vec<&str> = signature.iter().map(String::as_str).collect();
-        let (signature, values) = (&signature, &values);
-        // Box the attempt to save memory, because most queued calls have not started one.
-        let attempt = || {
-            Box::pin(async move {
-                let options = CallOptions {
-                    timeout: Some(TIMEOUT.min(until.saturating_duration_since(Instant::now()))),
-                    ..CallOptions::default()
-                };
-                consumer.generic(method, signature, values, &options).await
-            })
+/// The reason why a call has no result.
+enum Failed {
+    Call(Failure, String),
+    Thrown(Box<Throwable>),
+}
+
+fn not_called(reason: String) -> Failed {
+    Failed::Call(Failure::NotCalled, reason)
+}
+
+/// The time limits of a call.
+#[derive(Clone, Copy)]
+struct Deadline {
+    /// The time by which the outcome must be known, including any wait for the concurrency limit.
+    until: Instant,
+    attempt_timeout: Duration,
+}
+
+impl Participants {
+    async fn outcome_of(&self, call: &Call) -> Outcome {
+        let (result, binding) = match self.target(call) {
+            Ok((name, binding)) => (self.call(call, &name).await, binding),
+            Err(reason) => (Err(not_called(reason)), Binding::Bolt),
         };
-        let answer = limit.call(until, attempt).await;
-        match answer {
-            Some(answer) => answer,
-            None => Err(RpcError::Failed {
-                kind: ErrorKind::TooManyCalls,
-                service: call.service.name.to_string(),
-                method: method.to_owned(),
-                addr: None,
-                message: WAITED.to_owned(),
-            }),
-        }
-    };
-    let answer = match sought.call(&participant.found, attempt).await {
-        Ok(value) => Ok(value),
-        Err(CallError::Argument(why)) => return Err(not_called(why)),
-        Err(CallError::NoMethod(error, first, others)) => {
-            let others = match others {
-                0 => String::new(),
-                others => format!(" and {others} other signatures"),
-            };
-            return Err(not_called(format!(
-                "{error}; tried {first}{others}: specify the types in `ParameterTypes`"
-            )));
-        }
-        Err(CallError::Call(error)) => match *error {
-            RpcError::Failed { message, .. } if message == WAITED => {
-                return Err(not_called(message));
+
+        match result {
+            Ok(value) => Outcome::Value(value.into()),
+            Err(Failed::Call(failure, message)) => {
+                Outcome::Exception(failure.exception(exceptions_of(binding), message))
             }
-            error => Err(error),
-        },
-    };
-    match answer {
-        Ok(value) if knows_java => Ok(from_value(&value)),
-        Ok(value) => Ok(from_value_as_before(&value)),
-        Err(RpcError::Exception(thrown)) => Err(business(&thrown)),
-        Err(RpcError::Thrown(thrown)) => Err(business(&thrown)),
-        Err(error) => {
-            // These errors guarantee that the call was not executed.
-            let kind = match error.kind() {
-                Some(
-                    ErrorKind::NoProvider
-                    | ErrorKind::NoList
-                    | ErrorKind::Busy
-                    | ErrorKind::NotFound
-                    | ErrorKind::BadRequest,
-                ) => Kind::Connect,
-                _ => Kind::ReadTimeout,
+            Err(Failed::Thrown(thrown)) => {
+                let message = thrown.message.as_deref().unwrap_or("no message");
+                let mut exception = self.superclasses.exception(&thrown.class, message);
+                if is_caused_by_network(&thrown) {
+                    exception.kind = Kind::ReadTimeout;
+                }
+                Outcome::Exception(exception)
+            }
+        }
+    }
+
+    async fn call(&self, call: &Call, name: &str) -> Result<Json, Failed> {
+        let timeout_ms = self.in_context(call, |context| match &context.settings.error {
+            Some(error) => Err(error.clone()),
+            None => Ok(context.settings.timeout_ms),
+        })?;
+        let deadline = Deadline {
+            // Finish early enough for the outcome to reach the engine before its call timeout.
+            until: Instant::now() + Duration::from_millis(call.left_ms / 10 * 9),
+            attempt_timeout: timeout_ms.map_or(DEFAULT_TIMEOUT, Duration::from_millis),
+        };
+
+        let participant = self.find(name).await.map_err(not_called)?;
+        match &participant.service.http_prefix {
+            Some(prefix) => Box::pin(self.call_route(call, &participant, prefix, deadline)).await,
+            None => self.call_method(call, &participant, deadline).await,
+        }
+    }
+
+    async fn call_route(
+        &self,
+        call: &Call,
+        participant: &Participant,
+        prefix: &str,
+        deadline: Deadline,
+    ) -> Result<Json, Failed> {
+        let mut headers = self.in_context(call, |context| headers_of(call, context))?;
+        headers.extend(self.secret_headers.of(&call.service.name));
+        let arguments: Vec<Json> = call.args.iter().map(|it| Json::clone(it)).collect();
+        let request = HttpCall {
+            route: &route_of(&call.service.method, prefix),
+            arguments: &arguments,
+            headers: &headers,
+        };
+        request.validate().map_err(not_called)?;
+
+        let consumer = &participant.service.consumer;
+        let send = |options| async move { consumer.http(request, &options).await };
+        match participant.send(call, deadline, send).await {
+            Ok(HttpResponse::Success(body)) => Ok(body),
+            Ok(HttpResponse::Error { status, message }) => {
+                Err(Failed::Call(Failure::Status(status), message))
+            }
+            Err(error) => Err(failure_of(&error)),
+        }
+    }
+
+    async fn call_method(
+        &self,
+        call: &Call,
+        participant: &Participant,
+        deadline: Deadline,
+    ) -> Result<Json, Failed> {
+        let method = &*call.service.method;
+        let method_call = MethodCall {
+            interface: &participant.service.interface,
+            method,
+            arguments: &call.args,
+            declared: call.service.parameter_types.as_deref(),
+            types: &self.types,
+            fills: true,
+        };
+        let consumer = &participant.service.consumer;
+        let attempt = |signature: Vec<String>, values: Vec<Value<'static>>| async move {
+            let signature: Vec<&str> = signature.iter().map(String::as_str).collect();
+            let signature = &signature;
+            let values = &values;
+            let send = |options| async move {
+                consumer.generic(method, signature, values, &options).await
             };
-            let class = "com.alipay.sofa.rpc.core.exception.SofaRpcException";
-            Err(exception(class, error.to_string(), kind))
+            participant.send(call, deadline, send).await
+        };
+
+        match method_call.call(&participant.found, attempt).await {
+            Ok(value) if self.knows_java.load(Relaxed) => Ok(from_value(&value)),
+            Ok(value) => Ok(from_value_as_before(&value)),
+            Err(CallError::Argument(reason)) => Err(not_called(reason)),
+            Err(CallError::NoMethod(error, first, others)) => {
+                let others = match others {
+                    0 => String::new(),
+                    others => format!(" and {others} other signatures"),
+                };
+                Err(not_called(format!(
+                    "{error}; tried {first}{others}: specify the types in `ParameterTypes`"
+                )))
+            }
+            Err(CallError::Call(error)) => Err(match *error {
+                RpcError::Exception(thrown) => Failed::Thrown(thrown.into()),
+                RpcError::Thrown(thrown) => Failed::Thrown(thrown),
+                error => failure_of(&error),
+            }),
         }
     }
 }
 
-fn business(thrown: &Throwable) -> Exception {
-    let message = thrown.message.as_deref().unwrap_or("no message");
-    // Treat a participant's own network failure as a network failure, so that a `Retry` without
-    // classes applies, as in Seata (`apache/incubator-seata:saga/seata-saga-engine`,
-    // `ExceptionUtils.java`). Its outcome is unknown.
+impl Participant {
+    /// Sends a request within the concurrency limit, and repeats it while the service is busy.
+    async fn send<T, E, F>(
+        &self,
+        call: &Call,
+        deadline: Deadline,
+        send: impl Fn(CallOptions) -> F,
+    ) -> Result<T, RpcError<E>>
+    where
+        F: Future<Output = Result<T, RpcError<E>>>,
+    {
+        // Box the attempt to save memory, because most queued calls have not started one.
+        let attempt = || {
+            let time_left = deadline.until.saturating_duration_since(Instant::now());
+            Box::pin(send(CallOptions {
+                timeout: Some(deadline.attempt_timeout.min(time_left)),
+                ..CallOptions::default()
+            }))
+        };
+
+        let result = self.limit.call(deadline.until, attempt).await;
+        result.unwrap_or_else(|| {
+            Err(RpcError::Failed {
+                kind: ErrorKind::TooManyCalls,
+                service: call.service.name.to_string(),
+                method: call.service.method.to_string(),
+                addr: None,
+                message: WAITED.to_owned(),
+            })
+        })
+    }
+}
+
+/// Classifies a call that has neither a result nor an exception.
+fn failure_of<E: std::fmt::Display>(error: &RpcError<E>) -> Failed {
+    let failure = match error.kind() {
+        _ if matches!(error, RpcError::Failed { message, .. } if message == WAITED) => {
+            return not_called(WAITED.to_owned());
+        }
+        Some(ErrorKind::NoProvider | ErrorKind::NoList) => Failure::NoProvider,
+        Some(ErrorKind::Busy | ErrorKind::NotFound | ErrorKind::BadRequest) => Failure::NotAccepted,
+        Some(ErrorKind::Timeout) => Failure::Timeout,
+        _ => Failure::Broken,
+    };
+    Failed::Call(failure, error.to_string())
+}
+
+/// Returns whether a participant reports its own network failure. A `Retry` without classes then
+/// applies, as in Seata (`apache/incubator-seata:saga/seata-saga-engine`, `ExceptionUtils.java`).
+fn is_caused_by_network(thrown: &Throwable) -> bool {
     let cause = thrown.cause.as_deref().map_or("", |cause| &cause.class);
     // Java's Hessian may drop the cause, but a wrapping exception's message starts with the cause's
     // class name.
-    let is_of_network = [
+    let message = thrown.message.as_deref().unwrap_or_default();
+
+    [
         "java.net.ConnectException",
         "java.net.SocketTimeoutException",
     ]
     .iter()
-    .any(|class| cause == *class || message.starts_with(class));
-    let kind = if is_of_network {
-        Kind::ReadTimeout
-    } else {
-        Kind::Business
-    };
-    exception(&thrown.class, message.to_owned(), kind)
-}
-
-fn exception(class: &str, message: String, kind: Kind) -> Exception {
-    Exception {
-        class: Arc::from(class),
-        ancestors: Vec::new(),
-        message,
-        kind,
-        code: None,
-    }
+    .any(|class| cause == *class || message.starts_with(class))
 }

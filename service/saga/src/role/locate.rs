@@ -16,6 +16,9 @@ use diwan_rpc::registry::{
 };
 use diwan_rpc::{Binding, Consumer};
 
+use super::http::ParticipantTls;
+use crate::failure;
+
 const APPLICATION: &str = "diwan-saga";
 
 /// Returns the binding of a `ServiceType` or of a URL's scheme.
@@ -23,8 +26,17 @@ pub(super) fn binding_of(name: &str) -> Option<Binding> {
     match name.to_ascii_lowercase().as_str() {
         "springbean" | "sofarpc" | "sofa" => Some(Binding::Bolt),
         "triple" => Some(Binding::Triple),
-        "http" => Some(Binding::Rest),
+        "http" | "https" => Some(Binding::Rest),
         scheme => Binding::from_scheme(scheme),
+    }
+}
+
+/// Returns the binding whose exceptions a call over `binding` raises.
+pub(super) fn exceptions_of(binding: Binding) -> failure::Binding {
+    match binding {
+        Binding::Bolt => failure::Binding::Bolt,
+        Binding::Rest => failure::Binding::Http,
+        _ => failure::Binding::Dubbo,
     }
 }
 
@@ -80,6 +92,7 @@ pub(super) struct Locator {
     /// Bolt address of this node's registry.
     pub(super) registry: Option<SocketAddr>,
     discovery: DiscoverySettings,
+    tls: ParticipantTls,
     /// The clients are created on first use, because the node's registry starts after its sagas.
     bolt: Mutex<Option<RegistryClient>>,
     dubbo: Mutex<Option<DubboRegistry>>,
@@ -95,7 +108,11 @@ fn started<T: Clone>(
 }
 
 impl Locator {
-    pub(super) fn new(local: &LocalRegistry, mut discovery: DiscoverySettings) -> Self {
+    pub(super) fn new(
+        local: &LocalRegistry,
+        mut discovery: DiscoverySettings,
+        tls: ParticipantTls,
+    ) -> Self {
         if let Some(mut nacos) = local
             .nacos
             .get()
@@ -110,6 +127,7 @@ impl Locator {
         Self {
             registry: local.address.get().copied(),
             discovery,
+            tls,
             bolt: Mutex::default(),
             dubbo: Mutex::default(),
         }
@@ -125,6 +143,12 @@ impl Locator {
                 binding_of(scheme).ok_or_else(|| format!("`{name}` has an unsupported scheme"))?;
             (authority, service) = rest.split_once('/').unwrap_or((rest, ""));
         }
+        let is_secure = name.to_ascii_lowercase().starts_with("https://");
+        let with_default_port = format!("{authority}:443");
+        if is_secure && authority.contains('.') && !authority.contains(':') {
+            authority = &with_default_port;
+        }
+
         let mut http_prefix = None;
         if binding == Binding::Rest {
             // As in Spring Cloud, a host without a port is the name of an application.
@@ -146,6 +170,10 @@ impl Locator {
         let (service, query) = service.split_once('?').unwrap_or((service, ""));
         let (interface, mut options) = parse_service(service, binding);
         options.connection.reconnect = (Duration::from_millis(10), Duration::from_secs(1));
+        if is_secure {
+            options.connection.tls = Some(self.tls.for_host(interface)?);
+        }
+
         let consumer = match binding {
             _ if !authority.is_empty() => Consumer::direct(
                 interface,

@@ -8,7 +8,12 @@ use crate::host::Counts;
 /// busy.
 type Participant = (String, (usize, u64));
 
-pub(crate) fn read(counts: &Counts, rooms: &[Participant], readings: &Readings) {
+pub(crate) fn read(
+    counts: &Counts,
+    rejected_count: usize,
+    rooms: &[Participant],
+    readings: &Readings,
+) {
     let figures = [
         (
             "living",
@@ -25,6 +30,11 @@ pub(crate) fn read(counts: &Counts, rooms: &[Participant], readings: &Readings) 
             "calls",
             "Calls to saga participants that are in flight",
             counts.calls,
+        ),
+        (
+            "rejected_definitions",
+            "Stored saga definitions that move money, and that the checker rejects",
+            rejected_count as u64,
         ),
     ];
     readings.add_all("diwan_saga_", figures);

@@ -2,6 +2,7 @@
 
 mod beans;
 mod concurrency;
+mod http;
 mod invoke;
 mod locate;
 mod metrics;
@@ -10,6 +11,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use axum::extract::Request;
@@ -31,6 +33,8 @@ use tokio::sync::mpsc;
 use crate::engine;
 use crate::host::{self, HostError, Hosts, Shared, Signal, TRACE_HEADER};
 use beans::Beans;
+pub(crate) use http::route_of;
+use http::{ParticipantTls, SecretHeaders};
 use invoke::Participants;
 pub(crate) use invoke::parse_trace;
 use locate::{DiscoverySettings, Locator};
@@ -38,6 +42,9 @@ use locate::{DiscoverySettings, Locator};
 /// Interval between checks at startup, while the first log has no leader or the logs have an older
 /// feature version.
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// Interval at which new versions of the stored definitions are checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Names of the saga logs. The first `saga.logs` of them are used, and their members are the saga
 /// hosts.
@@ -101,6 +108,14 @@ role_section! { saga: Saga {
     discovery: String = String::new(),
     /// file with the name and the password with which the engine logs in to that Nacos
     discovery_login_file: Option<PathBuf> = None,
+    /// file with a line `SERVICE NAME: VALUE` for each secret header of an HTTP participant
+    headers_file: Option<PathBuf> = None,
+    /// authorities that sign the certificates of https participants; by default those of the system
+    participant_ca: Option<PathBuf> = None,
+    /// client certificate for https participants
+    participant_certificate: Option<PathBuf> = None,
+    /// private key of that certificate
+    participant_key: Option<PathBuf> = None,
 } }
 
 #[derive(Debug)]
@@ -108,6 +123,8 @@ struct Config {
     table: Saga,
     users: PasswordFile,
     discovery: DiscoverySettings,
+    headers: SecretHeaders,
+    tls: ParticipantTls,
 }
 
 fn router(hosts: &Hosts) -> Router {
@@ -132,10 +149,19 @@ fn read(text: &str) -> Result<Box<dyn Role>, ConfigError> {
     let users = users("saga.users_file", table.users_file.as_deref())?;
     let discovery =
         DiscoverySettings::read(&table.discovery, table.discovery_login_file.as_deref())?;
+    let headers = SecretHeaders::read(table.headers_file.as_deref())?;
+    let tls = ParticipantTls::read(
+        table.participant_ca.as_deref(),
+        table.participant_certificate.as_deref(),
+        table.participant_key.as_deref(),
+    )?;
+
     Ok(Box::new(Config {
         table,
         users,
         discovery,
+        headers,
+        tls,
     }))
 }
 
@@ -198,9 +224,15 @@ impl Config {
             table: Arc::new(self.table.services),
             registry: node.registry.clone(),
         };
-        let locator = Locator::new(&node.registry, self.discovery);
+        let locator = Locator::new(&node.registry, self.discovery, self.tls);
         let sagas = logs.iter().map(|log| log.shared.clone()).collect();
-        let participants = Arc::new(Participants::new(locator, beans, types, sagas));
+        let participants = Arc::new(Participants::new(
+            locator,
+            beans,
+            types,
+            self.headers,
+            sagas,
+        ));
         let mut hosts = Vec::new();
         for log in logs {
             node.open_archive(log.shared.archive())?;
@@ -212,7 +244,9 @@ impl Config {
                 participants.clone(),
             ));
         }
-        let hosts = Hosts::new(hosts);
+        let hosts = Hosts::new(hosts).with_superclasses(participants.superclasses().clone());
+        let rejected_count = Arc::<AtomicUsize>::default();
+        tokio::spawn(check_definitions(hosts.clone(), rejected_count.clone()));
         tokio::spawn(agree(hosts.clone(), node.clone()));
         tokio::spawn(know_java(hosts.clone(), participants.clone()));
         let questions = middleware::from_fn_with_state(groups, current);
@@ -231,6 +265,7 @@ impl Config {
         Ok(RunningSagas {
             hosts,
             participants,
+            rejected_count,
         })
     }
 }
@@ -238,6 +273,8 @@ impl Config {
 struct RunningSagas {
     hosts: Hosts,
     participants: Arc<Participants>,
+    /// Number of stored definitions that the checker rejects.
+    rejected_count: Arc<AtomicUsize>,
 }
 
 impl Running for RunningSagas {
@@ -247,7 +284,8 @@ impl Running for RunningSagas {
 
     fn metrics<'a>(&'a self, readings: &'a Readings) -> Task<'a, ()> {
         let (counts, rooms) = (self.hosts.counts(), self.participants.rooms());
-        Box::pin(async move { metrics::read(&counts, &rooms, readings) })
+        let rejected_count = self.rejected_count.load(Relaxed);
+        Box::pin(async move { metrics::read(&counts, rejected_count, &rooms, readings) })
     }
 
     fn archives(&self) -> Vec<(&'static str, Status)> {
@@ -264,6 +302,13 @@ async fn know_java(hosts: Hosts, participants: Arc<Participants>) {
         tokio::time::sleep(PAUSE).await;
     }
     participants.know_java();
+}
+
+async fn check_definitions(hosts: Hosts, rejected_count: Arc<AtomicUsize>) {
+    loop {
+        rejected_count.store(hosts.rejected_definitions().await.len(), Relaxed);
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
 }
 
 /// Verifies the number of saga logs, and stops the node if it differs from the cluster's.

@@ -17,6 +17,7 @@ pub use container::{ListHead, MapHead};
 pub use deny::DenyList;
 pub use object::{Found, ObjectHead};
 pub(crate) use object::{Names, name_text};
+pub use plain::TextConverter;
 pub(crate) use scalar::Number;
 pub(crate) use text::Text;
 pub(crate) use walk::Walk;
@@ -51,6 +52,7 @@ pub struct Decoder<'de> {
     denied: Option<&'de DenyList>,
     /// See [`Decoder::accept_plain_values`].
     accepts_plain: bool,
+    text_converter: Option<TextConverter>,
     /// Whether a class or field name has surrogates, so that its bytes are not UTF-8.
     surrogate_names: bool,
     /// Number of length units that a four-byte UTF-8 sequence counts for in this body, once
@@ -104,6 +106,7 @@ impl<'de> Decoder<'de> {
             shared: SharedTable::default(),
             denied: None,
             accepts_plain: false,
+            text_converter: None,
             surrogate_names: false,
             beyond_bmp_units: None,
             body_id: 0,

@@ -116,7 +116,8 @@ impl<'de> Decoder<'de> {
     pub fn object_or_map(&mut self, typed: &'static Typed) -> Result<Option<Found<'de>>> {
         self.known_definition(typed);
         match self.known_object(typed)? {
-            Some(head) => Ok(Some(Found::Object(head, true))),
+            // The exact path does not name the field of an error.
+            Some(head) => Ok(Some(Found::Object(head, !self.accepts_plain))),
             None => self.object_or_map_other(typed),
         }
     }
@@ -124,7 +125,8 @@ impl<'de> Decoder<'de> {
     fn object_or_map_other(&mut self, typed: &'static Typed) -> Result<Option<Found<'de>>> {
         if !self.is_map_next()? {
             let found = self.object_of_other(typed)?;
-            return Ok(found.map(|(head, exact)| Found::Object(head, exact)));
+            let may_be_exact = !self.accepts_plain;
+            return Ok(found.map(|(head, exact)| Found::Object(head, exact && may_be_exact)));
         }
         let Some(head) = self.map_begin()? else {
             return Ok(None);

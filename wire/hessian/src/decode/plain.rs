@@ -5,10 +5,16 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::Decoder;
+use super::{Decode, Decoder};
+use crate::dialect::Dialect;
+use crate::encode::Encoder;
 use crate::error::{Error, Result};
+use crate::limits::Limits;
 use crate::types::BigDecimal;
-use crate::value::Kind;
+use crate::value::{Kind, Value};
+
+/// Converts a string to a value of a Java class, or returns `None` if the string is invalid.
+pub type TextConverter = fn(class: &str, text: &str) -> Option<Value<'static>>;
 
 impl<'de> Decoder<'de> {
     /// Also accepts values that have lost their Java class: a string for an enum constant, a string
@@ -16,6 +22,85 @@ impl<'de> Decoder<'de> {
     /// for a `Date`, and Base64 for bytes.
     pub fn accept_plain_values(&mut self) {
         self.accepts_plain = true;
+    }
+
+    /// Accepts plain values, and also strings in place of numbers, booleans, dates and times.
+    pub fn convert_text_with(&mut self, converter: TextConverter) {
+        self.accepts_plain = true;
+        self.text_converter = Some(converter);
+    }
+
+    /// Reads a value of the Java type `class` with `read`, or converts it from a string.
+    #[inline]
+    pub(crate) fn read_or_convert<T: for<'a> Decode<'a>>(
+        &mut self,
+        class: &'static str,
+        read: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<T> {
+        let start = self.position;
+        match read(self) {
+            Err(error) if self.text_converter.is_some() => self.convert_at(start, class, error),
+            result => result,
+        }
+    }
+
+    #[cold]
+    fn convert_at<T: for<'a> Decode<'a>>(
+        &mut self,
+        start: usize,
+        class: &'static str,
+        error: Error,
+    ) -> Result<T> {
+        if !matches!(error, Error::Tag { offset, .. } if offset == start) {
+            return Err(error);
+        }
+
+        self.rewind(start);
+        match self.next_as_text()? {
+            Some(text) => self.convert(start, class, &text),
+            None => Err(error),
+        }
+    }
+
+    /// Converts `text`, which was read at `offset`, to a value of the Java type `class`.
+    pub(crate) fn convert<T: for<'a> Decode<'a>>(
+        &self,
+        offset: usize,
+        class: &'static str,
+        text: &str,
+    ) -> Result<T> {
+        let invalid = || Error::Invalid {
+            offset,
+            wanted: class,
+            text: text.into(),
+        };
+        let value = self.text_converter.and_then(|convert| convert(class, text));
+
+        let mut bytes = Vec::new();
+        Encoder::new(Dialect::Draft, &mut bytes).value(&value.ok_or_else(invalid)?);
+        let mut decoder = Decoder::with(&bytes, Some(Dialect::Draft), Limits::default());
+        decoder.get().map_err(|_| invalid())
+    }
+
+    /// Adds the name of a field to an error in its value, if plain values are accepted. Their sender
+    /// has not seen the bytes, so an offset does not help it.
+    #[cold]
+    pub(crate) fn in_field(&self, name: &[u8], error: Error) -> Error {
+        if !self.accepts_plain {
+            return error;
+        }
+
+        let name = String::from_utf8_lossy(name);
+        match error {
+            Error::Field { path, reason } => Error::Field {
+                path: format!("{name}.{path}").into(),
+                reason,
+            },
+            reason => Error::Field {
+                path: name.into(),
+                reason: Box::new(reason),
+            },
+        }
     }
 
     /// Reads the next value as a string, if plain values are accepted and it is a string or a

@@ -36,6 +36,8 @@ pub struct Encoder<'a> {
 struct Rare {
     /// See [`Encoder::write_constant_names`].
     constant_names: bool,
+    /// See [`Encoder::adapt_time_classes`].
+    adapts_time_classes: bool,
     /// Indexes of class definitions by their bytes, for those beyond `SEARCHED_MAX`. `type_numbers`
     /// does the same for type names.
     class_numbers: BTreeMap<Box<[u8]>, u32>,
@@ -97,6 +99,18 @@ impl<'a> Encoder<'a> {
     #[inline]
     pub(crate) fn writes_constant_names(&self) -> bool {
         self.rare.as_ref().is_some_and(|rare| rare.constant_names)
+    }
+
+    /// Writes the `java.time` objects of a dynamic value with the classes of this dialect. SOFA
+    /// Hessian and Dubbo have their own classes for them.
+    pub fn adapt_time_classes(&mut self) {
+        self.rare.get_or_insert_default().adapts_time_classes = true;
+    }
+
+    /// Returns the class to write in place of `class`, if it differs.
+    pub(crate) fn adapted_class(&self, class: &[u8]) -> Option<Vec<u8>> {
+        self.rare.as_ref().filter(|rare| rare.adapts_time_classes)?;
+        crate::types::handle_in(self.dialect, str::from_utf8(class).ok()?).map(String::into_bytes)
     }
 
     /// Returns the encoder's dialect.

@@ -20,4 +20,5 @@ pub use text::Bytes;
 pub use throwable::{StackFrame, Throwable};
 #[doc(hidden)]
 pub use throwable::{read_cause, write_head, write_tail};
+pub(crate) use time::handle_in;
 pub use time::*;

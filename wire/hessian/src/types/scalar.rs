@@ -22,7 +22,7 @@ macro_rules! primitive {
         impl<'de> Decode<'de> for $rust {
             #[inline]
             fn decode($d: &mut Decoder<'de>) -> Result<Self> {
-                $read
+                $d.read_or_convert($java, |$d| $read)
             }
 
             fn absent() -> Option<Self> {

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use super::decimal::{begin_handle, handle};
 use crate::class::{Typed, typed};
 use crate::decode::{Decode, Decoder};
+use crate::dialect::Dialect;
 use crate::encode::{Encode, Encoder};
 use crate::error::{Error, Result};
 use crate::java_type::JavaType;
@@ -48,7 +49,8 @@ impl<'de> Decode<'de> for Date {
 fn sql_date(d: &mut Decoder<'_>, error: Error) -> Result<Date> {
     let offset = d.position();
     if let Some(text) = d.classless_text()? {
-        return text.parse().map(Date).map_err(|_| error);
+        let converted = |_| d.convert(offset, "java.util.Date", &text);
+        return text.parse().map(Date).or_else(converted);
     }
     let head = match d.object_begin() {
         Ok(Some(head)) => head,
@@ -87,6 +89,8 @@ macro_rules! handles {
         }
 
         impl $rust {
+            const CLASS: &str = $java;
+
             fn draft() -> &'static Typed {
                 typed!(concat!("com.caucho.hessian.io.java8.", $handle), &[$($name),*])
             }
@@ -131,7 +135,7 @@ macro_rules! decoded {
         /// Decodes null as the default value.
         impl<'de> Decode<'de> for $rust {
             fn decode(d: &mut Decoder<'de>) -> Result<Self> {
-                $decode(d)
+                d.read_or_convert(Self::CLASS, $decode)
             }
 
             fn absent() -> Option<Self> {
@@ -217,6 +221,18 @@ fn offset_seconds(id: &str) -> Option<i32> {
         [hours, minutes, seconds] => Some(sign * (hours * 3600 + minutes * 60 + seconds)),
         _ => None,
     }
+}
+
+/// Returns the name that a `java.time` handle class has in `dialect`, if `class` has the other one.
+pub(crate) fn handle_in(dialect: Dialect, class: &str) -> Option<String> {
+    const DRAFT_PACKAGE: &str = "com.caucho.hessian.io.java8.";
+    const FINAL_PACKAGE: &str = "com.alibaba.com.caucho.hessian.io.java8.";
+
+    let (other_package, package) = match dialect {
+        Dialect::Draft => (FINAL_PACKAGE, DRAFT_PACKAGE),
+        Dialect::Final => (DRAFT_PACKAGE, FINAL_PACKAGE),
+    };
+    Some(format!("{package}{}", class.strip_prefix(other_package)?))
 }
 
 // Fields of `sofastack/sofa-hessian@3.x:src/main/java/com/caucho/hessian/io/java8/*Handle.java`.

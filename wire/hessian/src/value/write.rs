@@ -100,7 +100,8 @@ impl Written {
                 if *index == NOT_WRITTEN {
                     let class_name = &arena.names[arena.classes[*class as usize].name as usize];
                     let fields = arena.fields(*class).iter().map(|field| &**field);
-                    *index = e.define(class_name, fields) as u32;
+                    let adapted = e.adapted_class(class_name);
+                    *index = e.define(adapted.as_deref().unwrap_or(class_name), fields) as u32;
                 }
                 e.object_tag(*index as usize);
                 children

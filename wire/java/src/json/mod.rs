@@ -1,7 +1,9 @@
 //! Conversion between human-readable JSON and Hessian values.
 
+mod markers;
+mod parse;
 mod plain;
-mod time;
+pub(crate) mod time;
 mod to_java;
 
 use std::collections::HashSet;
@@ -10,8 +12,10 @@ use std::fmt::Write;
 use diwan_hessian::{Kind, Value, ValueRef};
 use serde_json::{Map, Number, Value as Json};
 
-pub use plain::{from_plain_json, parse_exact_json, to_plain_json};
-pub use to_java::{ConversionError, Guess, guess, to_value};
+use markers::single;
+pub use parse::{parse_exact_json, parse_plain_json, with_doubles};
+pub use plain::{from_plain_json, to_plain_json};
+pub use to_java::{ConversionError, Guess, convert_text, guess, to_value};
 
 /// Converts a Hessian value to JSON.
 ///
@@ -82,10 +86,6 @@ fn from_node<'v>(node: ValueRef<'v>, open: &mut Open<'v>) -> Json {
     }
 }
 
-fn single(name: &str, value: Json) -> Json {
-    Json::Object(Map::from_iter([(name.to_owned(), value)]))
-}
-
 fn from_entries<'v>(node: ValueRef<'v>, open: &mut Open<'v>) -> Json {
     let keys: HashSet<&str> = node.entries().filter_map(|(key, _)| key.as_str()).collect();
     if keys.len() == node.len() {
@@ -95,7 +95,7 @@ fn from_entries<'v>(node: ValueRef<'v>, open: &mut Open<'v>) -> Json {
                 from_node(value, open),
             )
         });
-        return Json::Object(entries.collect());
+        return markers::escape(entries.collect());
     }
     // A map with non-string or duplicate keys becomes a list of pairs.
     let pairs = node
@@ -297,7 +297,6 @@ mod tests {
     fn what_cannot_be_a_value_says_why() {
         for (text, problem) in [
             (r#"{"$class": 5}"#, "must be a string"),
-            (r#"{"$lnog": 5}"#, "unknown marker"),
             (r#"{"$bytes": "0g"}"#, "hexadecimal"),
             (r#"{"$enum": "RED"}"#, "com.x.Color.RED"),
             (r#"{"$long": 1.5}"#, "not a valid long"),

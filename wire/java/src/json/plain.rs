@@ -10,9 +10,6 @@ use serde_json::Value as Json;
 use super::{ConversionError, to_value};
 use crate::Types;
 
-/// Maximum number of marked numbers in one text. Each needs a few hundred bytes of memory.
-const MARKERS_MAX: usize = 500_000;
-
 /// Formats the result of [`from_value`](super::from_value) without its markers. A date becomes its
 /// milliseconds, a decimal becomes a number with all its digits, and bytes become Base64.
 pub fn to_plain_json(json: &Json) -> String {
@@ -95,52 +92,6 @@ fn write_all<T>(
     out.push(close);
 }
 
-/// Parses JSON without losing digits. A number that neither a long nor a double reproduces becomes
-/// a `$decimal` or an `$integer`.
-pub fn parse_exact_json(text: &[u8]) -> serde_json::Result<Json> {
-    // Validate the original first, so that an error names a position in it.
-    let parsed = serde_json::from_slice(text)?;
-    let (mut marked, mut markers, mut copied, mut at) = (Vec::new(), 0, 0, 0);
-    while let Some(&byte) = text.get(at) {
-        let start = at;
-        at += 1;
-        if byte == b'"' {
-            while text[at] != b'"' {
-                at += if text[at] == b'\\' { 2 } else { 1 };
-            }
-            at += 1;
-        } else if byte == b'-' || byte.is_ascii_digit() {
-            let is_part = |byte: &&u8| byte.is_ascii_digit() || b"+-.eE".contains(byte);
-            at += text[at..].iter().take_while(is_part).count();
-            let number = String::from_utf8_lossy(&text[start..at]);
-            if let Some(marker) = marker_of(&number) {
-                markers += 1;
-                if markers > MARKERS_MAX {
-                    return Err(serde::de::Error::custom("too many decimal numbers"));
-                }
-                marked.extend_from_slice(&text[copied..start]);
-                marked.extend_from_slice(format!(r#"{{"{marker}":"{number}"}}"#).as_bytes());
-                copied = at;
-            }
-        }
-    }
-    if copied == 0 {
-        return Ok(parsed);
-    }
-    marked.extend_from_slice(&text[copied..]);
-    serde_json::from_slice(&marked)
-}
-
-/// Returns the marker that preserves a number, or `None` if it needs none.
-fn marker_of(number: &str) -> Option<&'static str> {
-    if !number.contains(['.', 'e', 'E']) {
-        return number.parse::<i64>().is_err().then_some("$integer");
-    }
-    // serde_json may be off by one unit in the last place, so compare what it produces.
-    let double = serde_json::from_str::<f64>(number).ok();
-    (double.is_none_or(|double| double.to_string() != number)).then_some("$decimal")
-}
-
 /// Converts plain JSON to a value for a decoder that accepts plain values. `declared` is the Java
 /// type, if it is known. It is only needed for the JDK's classes, such as `java.time.LocalDate`.
 pub fn from_plain_json(
@@ -158,18 +109,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-
-    #[test]
-    fn numbers_keep_their_digits() {
-        let text = r#"[1.5,1.50,"\"1.50",-7,98765432109876543210,0.10000000000000000001,true]"#;
-        let parsed = parse_exact_json(text.as_bytes()).unwrap();
-        assert_eq!(
-            (&parsed[0], &parsed[1]),
-            (&json!(1.5), &json!({"$decimal": "1.50"}))
-        );
-        assert_eq!(to_plain_json(&parsed), text);
-        assert!(parse_exact_json(br#"["1"#).is_err());
-    }
 
     #[test]
     fn markers_are_removed() {

@@ -35,6 +35,7 @@ const CLASSES: [(&str, &str, &str); 14] = [
     ("$zoneId", "java.time.ZoneId", "ZoneIdHandle"),
     ("$zoneOffset", "java.time.ZoneOffset", "ZoneOffsetHandle"),
 ];
+const SECOND_NS: i128 = 1_000_000_000;
 const PACKAGE: &str = "com.caucho.hessian.io.java8.";
 
 /// Returns the Java class of a marker key such as `$localDate`.
@@ -44,7 +45,9 @@ pub fn class_of(key: &str) -> Option<&'static str> {
 }
 
 /// Converts a handle to its marker key and ISO 8601 string.
-pub(super) fn from_handle(class: &str, of: ValueRef<'_>) -> Option<(&'static str, String)> {
+pub(crate) fn from_handle(class: &str, of: ValueRef<'_>) -> Option<(&'static str, String)> {
+    // Dubbo has the same classes in its own package.
+    let class = class.strip_prefix("com.alibaba.").unwrap_or(class);
     let handle = class.strip_prefix(PACKAGE)?;
     let (key, ..) = CLASSES.iter().find(|(_, _, known)| *known == handle)?;
     Some((key, text(handle, of)?))
@@ -97,8 +100,12 @@ fn text(handle: &str, of: ValueRef<'_>) -> Option<String> {
                 + &offset
         }
         "DurationHandle" => {
-            let (seconds, fraction) = (number("seconds")?, fraction(number("nanos")?));
-            format!("PT{seconds}{fraction}S")
+            // The nanoseconds of a negative duration count upwards from its seconds.
+            let total_ns =
+                i128::from(number("seconds")?) * SECOND_NS + i128::from(number("nanos")?);
+            let sign = if total_ns < 0 { "-" } else { "" };
+            let fraction = fraction((total_ns.abs() % SECOND_NS) as i64);
+            format!("PT{sign}{}{fraction}S", total_ns.abs() / SECOND_NS)
         }
         "PeriodHandle" => {
             let (months, days) = (number("months")?, number("days")?);
@@ -188,6 +195,13 @@ fn handle_of(handle: &str, text: &str) -> Option<Value<'static>> {
             object(vec![
                 ("dateTime", handle_of("LocalDateTimeHandle", of)?),
                 ("offset", handle_of("ZoneOffsetHandle", offset)?),
+            ])
+        }
+        "OffsetTimeHandle" => {
+            let (time, offset) = text.split_at(text.find(['Z', '+', '-'])?);
+            object(vec![
+                ("localTime", handle_of("LocalTimeHandle", time)?),
+                ("zoneOffset", handle_of("ZoneOffsetHandle", offset)?),
             ])
         }
         "ZonedDateTimeHandle" => {
@@ -298,9 +312,16 @@ fn instant(text: &str) -> Option<(i64, i64)> {
     Some((days * 86_400 + seconds - offset(zone)?, nano))
 }
 
-/// Parses a `java.util.Date` into milliseconds since the Unix epoch. The offset is required,
-/// because the server's time zone is unknown.
+/// Parses a `java.util.Date` into milliseconds since the Unix epoch. A time without an offset is in
+/// this process's time zone, as it is for Dubbo
+/// (`apache/dubbo:dubbo-common/src/main/java/org/apache/dubbo/common/utils/CompatibleTypeUtils.java`).
 pub(super) fn date_ms(text: &str) -> Option<i64> {
+    if offset_at(text).is_none() {
+        let local: jiff::civil::DateTime = text.parse().ok()?;
+        let timestamp = jiff::tz::TimeZone::system().to_timestamp(local).ok()?;
+        return Some(timestamp.as_millisecond());
+    }
+
     let (seconds, nano) = instant(text)?;
     seconds.checked_mul(1_000)?.checked_add(nano / 1_000_000)
 }
@@ -321,7 +342,13 @@ fn duration(text: &str) -> Option<(i64, i64)> {
         .strip_suffix('S')?
         .split_once('.')
         .unwrap_or((rest.strip_suffix('S')?, ""));
-    Some((seconds.checked_add(whole.parse().ok()?)?, nano(fraction)?))
+    let seconds = seconds.checked_add(whole.parse().ok()?)?;
+    match nano(fraction)? {
+        nano @ 1.. if whole.starts_with('-') => {
+            Some((seconds.checked_sub(1)?, 1_000_000_000 - nano))
+        }
+        nano => Some((seconds, nano)),
+    }
 }
 
 #[cfg(test)]
@@ -349,7 +376,8 @@ mod tests {
                 "ZonedDateTime",
                 &["2024-02-29T13:05:06+08:00[Asia/Shanghai]"],
             ),
-            ("Duration", &["PT90S", "PT-1S", "PT1.500S"]),
+            ("OffsetTime", &["13:05:06-03:30"]),
+            ("Duration", &["PT90S", "PT-1S", "PT1.500S", "PT-0.250S"]),
             ("Period", &["P0Y1M3D"]),
             ("Year", &["2024"]),
             ("YearMonth", &["2024-02"]),
@@ -367,6 +395,7 @@ mod tests {
             date_ms("2020-09-13T20:26:40.123+08:00"),
             Some(1_600_000_000_123)
         );
+        assert_eq!(duration("PT-1.25S"), Some((-2, 750_000_000)));
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use diwan_hessian::{BigInteger, Decoder, Dialect, Encoder, Value, array_class, element_of};
 use serde_json::{Map, Number, Value as Json};
 
+use super::markers::{class_of_marker, is_class_key, marker_in};
 use super::time;
 use crate::types::{Types, of_type, raw};
 
@@ -25,6 +26,11 @@ pub fn to_value(
         None => guess(json).signature().to_owned(),
     };
     Ok((value, signature))
+}
+
+/// Converts a string to a number, date, time or other value of the JDK's `class`.
+pub fn convert_text(class: &str, text: &str) -> Option<Value<'static>> {
+    of_text(text, Some(class), &Types::default()).ok()
 }
 
 /// The type inferred for a JSON value that has no declared type.
@@ -71,10 +77,10 @@ pub fn guess(json: &Json) -> Guess {
         Json::String(_) => Guess::Text,
         Json::Array(_) => Guess::List,
         Json::Object(fields) => {
-            if let Some((key, inner)) = mark(fields) {
+            if let Some((key, inner)) = marker_in(fields) {
                 let said = fields.get("$class").and_then(Json::as_str);
                 let constant = || Some(inner.as_str()?.rsplit_once('.')?.0);
-                return match (key, said.or_else(|| of_mark(key)).or_else(constant)) {
+                return match (key, said.or_else(|| class_of_marker(key)).or_else(constant)) {
                     ("$map", _) | (_, None) => Guess::Map,
                     (_, Some(class)) => Guess::Said(class.to_owned()),
                 };
@@ -90,50 +96,29 @@ pub fn guess(json: &Json) -> Guess {
 /// Returns the class that an object names: in `$class`, or in `@type` as written by fastjson and
 /// Jackson in Seata's saga definitions.
 fn class_said(fields: &Map<String, Json>) -> Option<&Json> {
-    fields.get("$class").or_else(|| fields.get("@type"))
-}
-
-fn is_class_key(key: &str) -> bool {
-    matches!(key, "$class" | "@type")
+    let of_fastjson = || fields.get("@type").filter(|class| class.is_string());
+    fields.get("$class").or_else(of_fastjson)
 }
 
 /// Recognises Jackson's typed list form, `["java.util.ArrayList", [..]]`.
 fn list_said(items: &[Json]) -> Option<(&str, &[Json])> {
-    match items {
-        [Json::String(class), Json::Array(items)]
-            if class.starts_with("java.util.") || class.starts_with('[') =>
-        {
-            Some((class, items))
-        }
-        _ => None,
-    }
+    let [Json::String(class), Json::Array(items)] = items else {
+        return None;
+    };
+    let is_collection = class.starts_with("java.util.") && !is_map(class);
+    (is_collection || is_array_class(class)).then_some((class, items))
 }
 
-/// Returns the type marker, such as `$long`, and its value, if the object has no other keys except
-/// `$class`.
-fn mark(fields: &Map<String, Json>) -> Option<(&str, &Json)> {
-    let (key, inner) = fields.iter().find(|(key, _)| *key != "$class")?;
-    let is_alone = fields.len() == 1 || fields.len() == 2 && fields.contains_key("$class");
-    (is_alone && key.starts_with('$')).then_some((key, inner))
+/// Returns whether `class` is the name of an array class, such as `[J` or `[Lcom.x.Order;`.
+fn is_array_class(class: &str) -> bool {
+    let element = class.trim_start_matches('[');
+    let is_primitive = element.len() == 1 && "ZBCSIJFD".contains(element);
+    let is_object = element.starts_with('L') && element.ends_with(';');
+    class.starts_with('[') && (is_primitive || is_object)
 }
 
-/// Returns the Java type of a marker key. Returns `None` for `$enum`, whose value names the class,
-/// and for `$map`.
-fn of_mark(key: &str) -> Option<&'static str> {
-    Some(match key {
-        "$int" => "int",
-        "$long" => "long",
-        "$double" => "double",
-        "$float" => "float",
-        "$short" => "short",
-        "$byte" => "byte",
-        "$decimal" => "java.math.BigDecimal",
-        "$integer" => "java.math.BigInteger",
-        "$uuid" => "java.util.UUID",
-        "$date" => "java.util.Date",
-        "$bytes" => "[B",
-        key => return time::class_of(key),
-    })
+fn is_map(class: &str) -> bool {
+    class.starts_with("java.util.") && class.ends_with("Map")
 }
 
 fn convert(json: &Json, declared: Option<&str>, types: &Types) -> Result<Value<'static>, String> {
@@ -289,15 +274,18 @@ fn of_text(text: &str, declared: Option<&str>, types: &Types) -> Result<Value<'s
         | "java.util.Calendar" => {
             let ms = time::date_ms(text).ok_or_else(|| {
                 format!(
-                    "{} (expected milliseconds, or a time such as 2020-09-13T20:26:40+08:00)",
+                    "{} (expected milliseconds, 2020-09-13 20:26:40 or 2020-09-13T20:26:40+08:00)",
                     problem()
                 )
             })?;
             Ok(of_date(ms, class))
         }
+        "double" | "float" | "java.lang.Double" | "java.lang.Float" => {
+            text.parse().map(Value::double).map_err(|_| problem())
+        }
         _ if is_number(class) => {
-            let number: Number = serde_json::from_str(text).map_err(|_| problem())?;
-            of_number(&number, declared, types)
+            let number: i64 = text.parse().map_err(|_| problem())?;
+            of_number(&number.into(), declared, types)
         }
         _ if time::is_known(class) => time::to_handle(class, text).ok_or_else(problem),
         // The enum's class is unknown here. The server uses the field's declared class.
@@ -379,10 +367,15 @@ fn of_object(
     declared: Option<&str>,
     types: &Types,
 ) -> Result<Value<'static>, String> {
-    if let Some((key, inner)) = mark(fields) {
+    // The keys of a declared map are the user's own.
+    let is_declared_map = declared.map(raw).is_some_and(is_map);
+    let marker = marker_in(fields).filter(|(key, _)| !is_declared_map || *key == "$map");
+    if let Some((key, inner)) = marker {
         return of_marked(key, inner, fields.get("$class"), declared, types);
     }
+
     let class = match class_said(fields) {
+        _ if is_declared_map => None,
         Some(Json::String(class)) => Some(class.as_str()).filter(|class| is_class(class)),
         Some(_) => return Err("\"$class\" must be a string".into()),
         // Without an explicit class, use the declared type.
@@ -399,7 +392,11 @@ fn of_object(
         {
             return Err(format!("an object is not a valid {declared}"));
         }
-        let entries = fields.iter().filter(|(key, _)| !is_class_key(key));
+        let names_jdk_class = |key: &str, value: &Json| {
+            is_class_key(key) && value.as_str().is_some_and(|it| it.starts_with("java."))
+        };
+        let entries = fields.iter();
+        let entries = entries.filter(|(key, value)| !names_jdk_class(key, value));
         let entries = entries.map(|(key, json)| {
             let value = convert(json, of(1), types).map_err(|why| format!("{key}: {why}"))?;
             Ok((convert(&Json::from(key.as_str()), of(0), types)?, value))
@@ -437,7 +434,10 @@ fn is_list_of_maps(json: &Json) -> bool {
 /// Returns whether a JSON object of this type becomes a Java object rather than a map.
 fn is_class(class: &str) -> bool {
     let is_of_java = class.starts_with("java.") || class.starts_with("javax.");
-    !is_of_java && !class.starts_with('[') && class.contains('.')
+    let is_name = class
+        .chars()
+        .all(|it| it.is_alphanumeric() || "._$".contains(it));
+    !is_of_java && is_name && class.contains('.')
 }
 
 fn of_marked(
@@ -469,12 +469,7 @@ fn of_marked(
         }
         _ => {}
     }
-    let Some(said) = of_mark(key) else {
-        return Err(format!(
-            "unknown marker {key:?}; valid markers include $int, $long, $double, $decimal, \
-             $integer, $date, $uuid, $localDate, $bytes, $enum, $map and $class"
-        ));
-    };
+    let said = class_of_marker(key).ok_or("a value with a cycle cannot be sent")?;
     // A declared numeric or string type overrides a numeric marker, such as `$decimal` for a
     // `double`.
     let said = class.and_then(Json::as_str).unwrap_or(said);

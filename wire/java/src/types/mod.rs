@@ -62,12 +62,18 @@ impl From<Declaration> for Class {
                 .push(method.parameters);
         }
         Self {
-            extends: declaration.extends.filter(|of| !of.starts_with("java.")),
+            extends: declaration.extends.filter(|parent| is_relevant(parent)),
             fields: declaration.fields.into_iter().collect(),
             constants: declaration.constants,
             methods,
         }
     }
+}
+
+/// Returns whether a superclass can add fields, or can decide which rules match an exception.
+fn is_relevant(parent: &str) -> bool {
+    let suffixes = ["Exception", "Error", "Throwable"];
+    !parent.starts_with("java.") || suffixes.iter().any(|suffix| parent.ends_with(suffix))
 }
 
 /// Returns a type's name without its type arguments.
@@ -124,6 +130,12 @@ impl Types {
     pub fn parents(&self, class: &str) -> impl Iterator<Item = &str> {
         self.lineage(class)
             .filter_map(|class| class.extends.as_deref())
+    }
+
+    /// Returns each class that has a known superclass, with that superclass.
+    pub fn superclasses(&self) -> impl Iterator<Item = (&str, &str)> {
+        let classes = self.classes.iter();
+        classes.filter_map(|(name, class)| Some((name.as_str(), class.extends.as_deref()?)))
     }
 
     /// Returns the type of a field, if it is known.

@@ -1,10 +1,12 @@
 //! `diwan saga check`.
 
 use std::fmt::Write as _;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use diwan_saga::check::{Finding, Severity, Source, check};
+use diwan_saga::check::{Finding, Severity, Source, check_with};
+use diwan_saga::failure::Superclasses;
 use diwan_terminal::plural;
 use serde_json::{Value, json};
 
@@ -16,6 +18,9 @@ pub(crate) struct CheckArguments {
     /// Treat warnings as errors, also for definitions that move no money
     #[arg(long)]
     strict: bool,
+    /// The node's saga.types_file, which has the superclasses of the application's exceptions
+    #[arg(long, value_name = "FILE")]
+    types: Option<PathBuf>,
     /// Print the findings as JSON
     #[arg(long)]
     json: bool,
@@ -32,9 +37,18 @@ pub(super) fn run(arguments: &CheckArguments) -> crate::Result<ExitCode> {
             }
         }
     }
+    let types = arguments.types.as_deref().map(diwan_generic::read_types);
+    let superclasses = match types.transpose() {
+        Ok(types) => Superclasses::new(types.unwrap_or_default().superclasses()),
+        Err(error) => {
+            eprintln!("error: {error}");
+            return Ok(ExitCode::from(2));
+        }
+    };
+
     let files = arguments.files.iter().zip(&contents);
     let sources: Vec<Source<'_>> = files.map(|(file, text)| Source { file, text }).collect();
-    let findings = check(&sources, arguments.strict);
+    let findings = check_with(&sources, arguments.strict, &superclasses);
     if arguments.json {
         println!("{}", serde_json::to_string_pretty(&report(&findings))?)
     } else {
@@ -87,6 +101,8 @@ fn text(findings: &[Finding], files: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use diwan_saga::check::check;
+
     use super::*;
 
     const LOSES: &str = r#"{"Name": "m", "StartState": "Debit", "RecoverStrategy": "Forward", "States": {

@@ -94,9 +94,22 @@ fn definitions(list: MachineList) -> String {
     if list.machines.is_empty() {
         return "no saga definitions\n".to_owned();
     }
-    columns!(for one in list.machines;
+
+    let errors = list.machines.iter().flat_map(|machine| &machine.errors);
+    let errors: Vec<&str> = errors.map(String::as_str).collect();
+    let report = if errors.is_empty() {
+        String::new()
+    } else {
+        format!(
+            "\nThese definitions can lose money:\n{}\n",
+            errors.join("\n")
+        )
+    };
+
+    let table = columns!(for one in list.machines;
         "DEFINITION" => one.name, "TENANT" => one.tenant, "VERSION" => one.version,
-        "STATES" => one.states)
+        "STATES" => one.states);
+    table + &report
 }
 
 /// Formats a status as `SU`, or as `UN, compensated SU`.

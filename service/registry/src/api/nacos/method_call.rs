@@ -3,7 +3,8 @@
 //! The node connects only to an instance that is registered for the service, so a caller cannot
 //! use it to reach other addresses.
 
-use diwan_admin::catalog::{CallMethod, CallQuery, CallResult};
+use bytes::Bytes;
+use diwan_admin::catalog::{CallQuery, CallResult};
 use diwan_admin::server::{Call, Reply};
 use diwan_admin::{ApiError, Reason};
 use diwan_role::Task;
@@ -19,7 +20,8 @@ pub struct MethodRequest {
     pub unique_id: String,
     /// The method's name, optionally with its parameter types.
     pub method: String,
-    pub body: CallMethod,
+    /// The JSON of a [`diwan_admin::catalog::CallMethod`], whose numbers must not be rounded.
+    pub body: Bytes,
 }
 
 /// The SDK's RPC client. A service does not depend on the SDK, so the node attaches this to each
@@ -28,8 +30,7 @@ pub struct MethodRequest {
 pub struct MethodCaller(pub fn(MethodRequest) -> Task<'static, Reply<CallResult>>);
 
 pub(in crate::api) async fn call(http: Http, call: Call) -> Reply<CallResult> {
-    let (CallQuery { method, ip, port }, body) =
-        (call.query()?, call.json_or_default::<CallMethod>()?);
+    let CallQuery { method, ip, port } = call.query()?;
     let (name, hosts) = http.hosts_of(&call).await?;
     let name = Name::clone(&name).writable(call.extension()?)?;
     let not_sofa = || ApiError::invalid_field("service", "only SOFARPC services can be called");
@@ -47,7 +48,7 @@ pub(in crate::api) async fn call(http: Http, call: Call) -> Reply<CallResult> {
         interface: interface.to_owned(),
         unique_id: unique_id.to_owned(),
         method,
-        body,
+        body: call.body.clone(),
     };
     let MethodCaller(send) = *call.extension()?;
     send(request).await

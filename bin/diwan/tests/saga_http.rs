@@ -1,0 +1,138 @@
+//! The requests that a saga sends to an HTTP participant.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::sync::{Arc, Mutex};
+
+use diwan::net::ServerTls;
+use serde_json::{Value, json};
+
+use crate::saga::{World, start_with};
+use crate::support::web;
+use crate::tls::issue;
+
+type Requests = Arc<Mutex<Vec<web::Request>>>;
+
+fn run(world: &World, id: &str, params: &str) -> Value {
+    let request = format!(r#"{{"id":"{id}","machine":"order","wait_ms":60000,"params":{params}}}"#);
+    world.wait_for_response("POST /saga/v1/sagas", &request, |code, saga| {
+        code == 200 && saga["is_running"] == false
+    })
+}
+
+fn task(service: &str, route: &str, input: Value) -> Value {
+    json!({"Type": "ServiceTask", "ServiceName": service, "ServiceMethod": route, "Input": input})
+}
+
+#[test]
+fn values_and_headers_arrive_unchanged_over_mutual_tls() {
+    const RESPONSE: &str =
+        r#"{"total":1234567890.12345678,"a":{"$ref":"x"},"b":{"$date":"today"},"$class":"c.D"}"#;
+
+    let root = tempfile::tempdir().unwrap();
+    issue(root.path(), "127.0.0.1", "1");
+    let file = |name: &str| root.path().join(name);
+    let tls = ServerTls::from_files(
+        &file("127.0.0.1.pem"),
+        &file("127.0.0.1.key"),
+        Some(&file("ca.pem")),
+    );
+
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let requests = Requests::default();
+    let received = requests.clone();
+    let address = runtime.block_on(web::serve(Some(tls.unwrap()), move |request| {
+        received.lock().unwrap().push(request);
+        async { Some((200, RESPONSE.to_owned())) }
+    }));
+
+    fs::write(
+        file("headers"),
+        "\u{feff}shop Authorization: Bearer a:b\r\nother X-Other: 1\r\n",
+    )
+    .unwrap();
+    fs::set_permissions(file("headers"), fs::Permissions::from_mode(0o600)).unwrap();
+    let settings = format!(
+        "headers_file = {:?}\nparticipant_ca = {:?}\nparticipant_certificate = {:?}\nparticipant_key = {:?}\n\
+         services = {{ shop = \"https://{address}/api\" }}\n",
+        file("headers"),
+        file("ca.pem"),
+        file("client.pem"),
+        file("client.key"),
+    );
+    let world = start_with(root.path(), &settings);
+
+    let input = json!(["$.[account]", "$.[items]", {"amount": "$.[amount]"}]);
+    let mut first = task("shop", "PUT /acct-{0}?item={1}", input);
+    first["Extensions"] = json!({"headers": {"X-Tenant": "$.[tenant]", "X-Absent": "$.[absent]"}});
+    first["Output"] = json!({"receipt": "$.#root"});
+    first["Next"] = "Second".into();
+    let states =
+        json!({"First": first, "Second": task("shop", "/receipts", json!(["$.[receipt]"]))});
+    world.store(&json!({"Name": "order", "StartState": "First", "States": states}));
+
+    let saga = run(
+        &world,
+        "ä 1",
+        r#"{"account":"a/b","items":[1,2],"amount":19.90,"tenant":"t1"}"#,
+    );
+    assert_eq!(saga["status"], "SU", "{saga}");
+    assert_eq!(saga["variables"]["amount"], json!({"$decimal": "19.90"}));
+    let [first, second] = std::mem::take(&mut *requests.lock().unwrap())
+        .try_into()
+        .unwrap();
+    assert_eq!(first.uri(), "/api/acct-a%2Fb?item=1&item=2");
+    assert_eq!(first.body(), r#"{"amount":19.90}"#);
+    assert_eq!(second.body(), RESPONSE);
+
+    let headers = first.headers();
+    assert_eq!(headers["authorization"], "Bearer a:b");
+    assert_eq!(headers["x-tenant"], "t1");
+    assert_eq!(headers["diwan-saga-id"], "%C3%A4%201");
+    assert!(!headers.contains_key("x-absent") && !headers.contains_key("x-other"));
+
+    let injected = run(&world, "2", r#"{"account":"a","tenant":"t\r\nX-Admin: 1"}"#);
+    assert_eq!(injected["status"], "FA", "{injected}");
+    assert!(requests.lock().unwrap().is_empty());
+}
+
+#[test]
+fn each_operation_keeps_its_own_idempotency_key() {
+    let root = tempfile::tempdir().unwrap();
+    let world = start_with(root.path(), "");
+
+    // The first attempt is retried by its rule, and the second by recovery.
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let requests = Requests::default();
+    let received = requests.clone();
+    let address = runtime.block_on(web::serve(None, move |request| {
+        let mut received = received.lock().unwrap();
+        received.push(request);
+        let status = if received.len() <= 2 { 503 } else { 200 };
+        let count = received.len();
+        async move { Some((status, count.to_string())) }
+    }));
+
+    let mut pay = task(&format!("http://{address}"), "/pay", json!([]));
+    pay["IsForUpdate"] = true.into();
+    pay["Retry"] = json!([{"MaxAttempts": 1}]);
+    pay["Output"] = json!({"count": "$.#root"});
+    pay["Next"] = "Again".into();
+    let again = json!({"Type": "Choice", "Choices": [{"Expression": "[count] < 4", "Next": "Pay"}], "Default": "Done"});
+    let states = json!({"Pay": pay, "Again": again, "Done": {"Type": "Succeed"}});
+    world.store(&json!({"Name": "order", "StartState": "Pay", "States": states}));
+
+    run(&world, "1", "{}");
+    world.wait_for_response("GET /saga/v1/sagas/1", "", |_, saga| saga["status"] == "SU");
+    run(&world, "2", "{}");
+
+    let requests = requests.lock().unwrap();
+    let keys: Vec<_> = requests
+        .iter()
+        .map(|it| &it.headers()["idempotency-key"])
+        .collect();
+    let first_uses = keys
+        .iter()
+        .map(|key| keys.iter().position(|other| other == key).unwrap());
+    assert_eq!(first_uses.collect::<Vec<_>>(), [0, 0, 0, 3, 4]);
+}

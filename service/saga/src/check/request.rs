@@ -1,0 +1,117 @@
+//! Checks of single service tasks: whether their requests can be sent, and how their failures are
+//! classified.
+
+use serde_json::Value;
+
+use super::exceptions::{NO_RESPONSE, possible_exceptions};
+use super::outcome::of_exception;
+use super::{Finding, Loaded, Rule, Severity};
+use crate::engine::Status;
+use crate::failure::{Effect, Superclasses, is_application_class};
+use crate::lang::{State, Task, Work};
+
+pub(super) fn check(loaded: &Loaded, superclasses: &Superclasses, findings: &mut Vec<Finding>) {
+    for state in &loaded.machine.states {
+        let Some(task) = state
+            .task()
+            .filter(|it| matches!(it.work, Work::Service(_)))
+        else {
+            continue;
+        };
+        let name = &state.name;
+
+        if let Some(message) = misclassified_failure(state, task, superclasses) {
+            findings.push(loaded.finding(Rule::Status, Some(name), message));
+        }
+        if let Some(problem) = task.call.error.clone().or_else(|| invalid_request(task)) {
+            let message = format!("`{name}` cannot be called: {problem}");
+            findings.push(loaded.finding(Rule::Call, Some(name), message));
+        }
+    }
+
+    for name in states_with_rounded_input(&loaded.machine.text) {
+        let message = format!(
+            "a number in the Input of `{name}` loses digits or its scale: write it as a string, or \
+             pass it as a parameter"
+        );
+        findings.push(Finding {
+            severity: Severity::Warning,
+            ..loaded.finding(Rule::Doubtful, Some(&name), message)
+        });
+    }
+}
+
+/// Describes a failure with an unknown effect that the task's rules treat as certain.
+fn misclassified_failure(
+    state: &State,
+    task: &Task,
+    superclasses: &Superclasses,
+) -> Option<String> {
+    let is_compensation = task.is_for_compensation;
+    let changes_data = (task.is_for_update || state.money.is_some()) && !is_compensation;
+    let name = &state.name;
+
+    let mut failures = possible_exceptions(task, superclasses).into_iter();
+    failures.find_map(|raised| {
+        let treatment = match of_exception(task, &raised.exception).0 {
+            _ if raised.effect != Effect::Unknown => return None,
+            Status::Failed if changes_data => "failed",
+            Status::Succeeded | Status::Skipped if changes_data || is_compensation => "successful",
+            _ => return None,
+        };
+        // The author may declare that an application's exception means success, as for a duplicate.
+        if treatment == "successful" && is_application_class(&raised.exception.class) {
+            return None;
+        }
+
+        Some(if raised.how == NO_RESPONSE {
+            format!("a call of `{name}` without a response is treated as {treatment}: map it to UN (unknown)")
+        } else {
+            let class = &raised.exception.class;
+            format!(
+                "`{name}` may or may not have been executed if it {}, but that is treated as {treatment}: \
+                 map {class} to UN (unknown)",
+                raised.how
+            )
+        })
+    })
+}
+
+#[cfg(feature = "role")]
+fn invalid_request(task: &Task) -> Option<String> {
+    use crate::failure::Binding;
+
+    let Work::Service(service) = &task.work else {
+        return None;
+    };
+    if Binding::possible_for(service) != [Binding::Http] {
+        return None;
+    }
+
+    let headers = task.call.headers.iter();
+    let headers: Vec<_> = headers
+        .map(|(name, _)| (name.clone(), String::new()))
+        .collect();
+    let call = diwan_rpc::HttpCall {
+        route: &crate::role::route_of(&service.method, ""),
+        arguments: &vec![Value::from("argument"); task.input.len()],
+        headers: &headers,
+    };
+    call.validate().err()
+}
+
+/// Returns `None`, because only a node makes HTTP calls.
+#[cfg(not(feature = "role"))]
+fn invalid_request(_: &Task) -> Option<String> {
+    None
+}
+
+/// Returns the states whose `Input` has a literal number that a double does not reproduce.
+fn states_with_rounded_input(definition: &str) -> Vec<String> {
+    let rounded: Value = serde_json::from_str(definition).unwrap_or_default();
+    let exact = diwan_java::parse_exact_json(definition.as_bytes()).unwrap_or_default();
+
+    let states = rounded["States"].as_object().into_iter().flatten();
+    let states = states.filter(|(name, state)| state["Input"] != exact["States"][name]["Input"]);
+    states.map(|(name, _)| name.clone()).collect()
+}

@@ -1,0 +1,111 @@
+//! Checks the stored definitions that move money. A definition is stored without a check, and one
+//! that an earlier release accepted may be rejected by this one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::check::{Severity, Source, check_with, moves_money};
+use crate::failure::Superclasses;
+use crate::lang::{Machine, Work};
+
+/// The tenant and the name of a definition.
+pub(super) type DefinitionKey = (Arc<str>, Arc<str>);
+
+#[derive(Default)]
+pub(super) struct StoredChecks {
+    pub(super) superclasses: Superclasses,
+    results: Mutex<BTreeMap<DefinitionKey, Checked>>,
+}
+
+struct Checked {
+    /// The definition and all that it starts. A new version of one of them requires a new check.
+    family: Vec<Arc<Machine>>,
+    errors: Vec<String>,
+}
+
+impl StoredChecks {
+    pub(super) fn new(superclasses: Superclasses) -> Self {
+        Self {
+            superclasses,
+            results: Mutex::default(),
+        }
+    }
+
+    /// Returns the errors of the rejected definitions among `latest`. A definition that another one
+    /// starts is checked as a part of that one. This can take seconds.
+    pub(super) fn errors(
+        &self,
+        latest: &BTreeMap<DefinitionKey, Arc<Machine>>,
+    ) -> BTreeMap<DefinitionKey, Vec<String>> {
+        let started: BTreeSet<DefinitionKey> = latest
+            .iter()
+            .flat_map(|((tenant, _), machine)| children(tenant, machine))
+            .collect();
+        let mut results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut earlier = std::mem::take(&mut *results);
+
+        for key in latest.keys().filter(|key| !started.contains(key)) {
+            let family = family_of(key, latest);
+            if !family.iter().any(|machine| moves_money(machine)) {
+                continue;
+            }
+
+            let is_current = |checked: &Checked| {
+                let addresses = checked.family.iter().map(Arc::as_ptr);
+                addresses.eq(family.iter().map(Arc::as_ptr))
+            };
+            let checked = earlier.remove(key).filter(is_current);
+            results.insert(
+                key.clone(),
+                checked.unwrap_or_else(|| self.check(key, family)),
+            );
+        }
+
+        let rejected = results.iter().filter(|(_, it)| !it.errors.is_empty());
+        rejected
+            .map(|(key, it)| (key.clone(), it.errors.clone()))
+            .collect()
+    }
+
+    fn check(&self, (tenant, name): &DefinitionKey, family: Vec<Arc<Machine>>) -> Checked {
+        let sources = family.iter().map(|machine| Source {
+            file: &machine.name,
+            text: &machine.text,
+        });
+        let findings = check_with(&sources.collect::<Vec<_>>(), false, &self.superclasses);
+
+        let errors = findings.iter().filter(|it| it.severity == Severity::Error);
+        let errors: Vec<String> = errors.map(ToString::to_string).collect();
+        if let Some(error) = errors.first() {
+            tracing::warn!(%tenant, definition = %name, error, "a stored saga definition can lose money");
+        }
+        Checked { family, errors }
+    }
+}
+
+fn children(tenant: &Arc<str>, machine: &Machine) -> impl Iterator<Item = DefinitionKey> {
+    machine
+        .states
+        .iter()
+        .filter_map(|state| match &state.task()?.work {
+            Work::SubMachine(name) => Some((tenant.clone(), name.clone())),
+            _ => None,
+        })
+}
+
+fn family_of(
+    root: &DefinitionKey,
+    latest: &BTreeMap<DefinitionKey, Arc<Machine>>,
+) -> Vec<Arc<Machine>> {
+    let mut family = Vec::new();
+    let mut visited = BTreeSet::new();
+    let mut open = vec![root.clone()];
+
+    while let Some(key) = open.pop() {
+        if let Some(machine) = latest.get(&key).filter(|_| visited.insert(key.clone())) {
+            open.extend(children(&key.0, machine));
+            family.push(machine.clone());
+        }
+    }
+    family
+}
