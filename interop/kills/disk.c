@@ -336,11 +336,27 @@ int unlink(const char *path) { return unlinked(AT_FDCWD, path, 0); }
 int unlinkat(int at, const char *path, int flags) { return unlinked(at, path, flags); }
 int rmdir(const char *path) { return unlinked(AT_FDCWD, path, AT_REMOVEDIR); }
 
+// Moves a file to another directory. Each of the two directories can lose its half of the change.
+static int moved(const char *source, const char *target) {
+    struct stat file, replaced;
+    if (lstat(source, &file)) return -1;
+    if (!S_ISREG(file.st_mode)) die("moving a directory");
+
+    pthread_mutex_lock(&turn);
+    if (!lstat(target, &replaced)) goes(target, replaced.st_ino, keep(target, 0));
+    appears(target);
+    goes(source, file.st_ino, keep(source, 0));
+    int result = syscall(SYS_renameat2, AT_FDCWD, source, AT_FDCWD, target, 0);
+    pthread_mutex_unlock(&turn);
+    return result;
+}
+
 static int renamed(int at, const char *from, int to_at, const char *to) {
     char source[PATH_MAX], target[PATH_MAX];
     int inside = below(at, from, source), target_inside = below(to_at, to, target);
     if (!inside && !target_inside) return syscall(SYS_renameat2, at, from, to_at, to, 0);
-    if (!inside || !target_inside || parent_of(source) != parent_of(target)) die("renaming between directories");
+    if (!inside || !target_inside) die("renaming across the root");
+    if (parent_of(source) != parent_of(target)) return moved(source, target);
     pthread_mutex_lock(&turn);
     struct stat found;
     uint64_t numbers[2] = {inode_of(source), 0};

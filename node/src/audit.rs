@@ -152,9 +152,10 @@ impl Audit {
         let (file, bytes) = match &mut written.file {
             Some(open) => open,
             none => {
-                fs::create_dir_all(&*self.directory)?;
+                diwan_directories::create_durably(&self.directory)?;
                 let mut options = OpenOptions::new();
                 let file = options.append(true).create(true).mode(0o600).open(&path)?;
+                diwan_directories::sync_parent(&path)?;
                 let bytes = file.metadata()?.len();
                 none.insert((Arc::new(file), bytes))
             }

@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
+use diwan_directories::{create_durably, sync_parent};
 use redb::{Database, Error};
 
 use crate::Options;
@@ -44,7 +45,7 @@ pub(crate) fn is_damage(error: &Error) -> bool {
 pub(crate) fn open(options: &Options) -> Result<Database, Error> {
     let path = &options.path;
     if let Some(directory) = path.parent() {
-        fs::create_dir_all(directory)?;
+        create_durably(directory)?;
     }
 
     let is_stored = path.try_exists()? && fs::metadata(path)?.len() > 0;
@@ -71,6 +72,8 @@ pub(crate) fn open(options: &Options) -> Result<Database, Error> {
         opened => opened?,
     };
 
+    // The marker must not outlast the file's name, or a power failure would look like a loss.
+    sync_parent(path)?;
     if let Some(marker) = &options.marker {
         File::create(marker)?;
     }

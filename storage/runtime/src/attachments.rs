@@ -22,9 +22,9 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use diwan_directories::create_durably;
 use diwan_raft::PeerId;
 
-use crate::directory::create_durably;
 use crate::error::FetchError;
 use crate::integrity::Download;
 use crate::node::Node;

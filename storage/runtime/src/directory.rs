@@ -6,6 +6,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use diwan_directories::create_durably;
 use rustix::fs::FlockOperation;
 
 /// Version of the directory layout.
@@ -254,7 +255,7 @@ impl DataDirectory {
                 _lock: lock,
             })
         } else {
-            fs::create_dir_all(&log_path).map_err(at(&log_path))?;
+            create_durably(&log_path).map_err(at(&log_path))?;
             let directory = Self {
                 path: path.to_owned(),
                 node: node.to_owned(),
@@ -407,25 +408,6 @@ fn read_identity(path: &Path) -> Result<String, DirectoryError> {
     };
     let text = String::from_utf8(bytes).ok().filter(is_intact);
     text.ok_or_else(|| DirectoryError::CorruptIdentity(path.to_owned()))
-}
-
-/// Creates a directory and its missing parents durably. Without a sync of its parent, a directory
-/// and all synced files in it could vanish in a power failure.
-pub(crate) fn create_durably(path: &Path) -> io::Result<()> {
-    if path.is_dir() {
-        return Ok(());
-    }
-    let parent = match path.parent() {
-        Some(parent) if parent != Path::new("") => parent,
-        _ => Path::new("."),
-    };
-    create_durably(parent)?;
-    match fs::create_dir(path) {
-        // Another process may have created it concurrently.
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-        _ => {}
-    }
-    File::open(parent)?.sync_all()
 }
 
 fn is_empty(directory: &Path) -> bool {

@@ -9,13 +9,13 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use diwan_directories::create_durably;
 use diwan_jraft::{FileEntry, LocalFileMeta, SnapshotFiles};
 use diwan_log::provider::Applier;
 use diwan_log::{SnapshotWriter, file_head, next_file};
 use diwan_raft::SnapshotMeta;
 use diwan_replica::wire;
 
-use crate::directory::create_durably;
 use crate::error::StartError;
 
 /// Name of the state file in a single-file snapshot.

@@ -11,5 +11,5 @@ mod tracking;
 
 pub use endpoint::Endpoint;
 pub use forwarder::{Forwarder, Protocol, Status};
-pub use record::{RecordReader, RecordWriter, is_damage, sync_parent};
+pub use record::{RecordReader, RecordWriter, is_damage};
 pub use tracking::{record_losses, remove_tracked, set_aside, track_files};

@@ -32,7 +32,7 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub(crate) fn open(directory: PathBuf, bytes_max: u64) -> io::Result<Self> {
-        fs::create_dir_all(&directory)?;
+        diwan_directories::create_durably(&directory)?;
         let mut files = Vec::new();
         for entry in fs::read_dir(&directory)? {
             let entry = entry?;

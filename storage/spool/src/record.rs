@@ -18,16 +18,6 @@ pub fn is_damage(error: &io::Error) -> bool {
         || error.raw_os_error() == Some(EIO)
 }
 
-/// Makes the directory entry of `path` durable.
-///
-/// # Errors
-///
-/// The directory cannot be opened or synced.
-pub fn sync_parent(path: &Path) -> io::Result<()> {
-    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
-    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
-}
-
 #[derive(Debug)]
 pub struct RecordWriter {
     file: File,
@@ -47,7 +37,7 @@ impl RecordWriter {
             .truncate(false)
             .open(path)?;
         file.set_len(bytes)?;
-        sync_parent(path)?;
+        diwan_directories::sync_parent(path)?;
         Ok(Self { file, bytes })
     }
 

@@ -144,7 +144,7 @@ impl BlockWriter {
         self.file.flush()?;
         self.file.get_ref().sync_all()?;
         fs::rename(&self.temporary, path)?;
-        diwan_spool::sync_parent(path)
+        diwan_directories::sync_parent(path)
     }
 }
 

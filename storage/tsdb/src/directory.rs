@@ -37,8 +37,7 @@ pub(crate) struct Listing {
 }
 
 pub(crate) fn list(directory: &Path) -> io::Result<Listing> {
-    fs::create_dir_all(directory)?;
-    diwan_spool::sync_parent(directory)?;
+    diwan_directories::create_durably(directory)?;
     diwan_spool::record_losses(directory);
     let (mut listing, mut blocks) = (Listing::default(), Vec::new());
     for entry in fs::read_dir(directory)? {

@@ -25,13 +25,8 @@ impl OsDirectory {
     /// that another process holds the lock.
     pub fn open(path: impl AsRef<Path>) -> io::Result<OsDirectory> {
         let path = path.as_ref().to_owned();
-        if !path.is_dir() {
-            fs::create_dir_all(&path)?;
-            // Sync the parent so that the new directory survives a crash.
-            if let Some(parent) = path.parent().filter(|parent| *parent != Path::new("")) {
-                fs::File::open(parent)?.sync_all()?;
-            }
-        }
+        diwan_directories::create_durably(&path)?;
+
         let lock = fs::File::options()
             .create(true)
             .truncate(false)

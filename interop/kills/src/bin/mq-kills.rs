@@ -3,6 +3,7 @@
 //! keeps up nor for one that reads the sealed segments afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -218,6 +219,8 @@ fn live(arguments: &Arguments, seed: u64) -> Result<String, String> {
     let replay = replay.map_err(|error| error.to_string())?;
     until_consumed(&nodes, &seen, "a consumer that starts at the beginning")?;
     runtime.block_on(replay.stop());
+    check_no_damage(&nodes)?;
+
     let [local_mb, tiered_mb] = ["diwan_mq_segment_bytes", "diwan_mq_tiered_bytes"].map(|name| {
         nodes
             .iter()
@@ -256,6 +259,18 @@ fn until_accepted(nodes: &[Node], seen: &MessageRecord) -> Result<(), String> {
             ));
         }
         thread::sleep(Duration::from_millis(2));
+    }
+    Ok(())
+}
+
+/// Fails if a power failure has cost a node a file. Repairs from other members would hide that.
+fn check_no_damage(nodes: &[Node]) -> Result<(), String> {
+    for node in nodes {
+        let log = fs::read(node.process.log()).map_err(|error| error.to_string())?;
+        let log = String::from_utf8_lossy(&log);
+        if let Some(line) = log.lines().find(|line| line.contains("::integrity::")) {
+            return Err(format!("a node has lost a file that it had synced: {line}"));
+        }
     }
     Ok(())
 }

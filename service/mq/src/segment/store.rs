@@ -173,10 +173,8 @@ impl Store {
         write: impl FnOnce(BufWriter<Paced>) -> io::Result<BufWriter<Paced>>,
         install: impl FnOnce(&Path) -> io::Result<()>,
     ) -> io::Result<()> {
-        if !self.directory.exists() {
-            fs::create_dir_all(&self.directory)?;
-            File::open(self.directory.join(".."))?.sync_all()?;
-        }
+        diwan_directories::create_durably(&self.directory)?;
+
         let path = self.directory.join(temporary);
         let created = File::create(&path)
             .and_then(|file| write(BufWriter::with_capacity(1 << 20, Paced::new(file))))

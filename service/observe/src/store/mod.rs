@@ -126,7 +126,7 @@ impl Store {
     /// Returns an error if the directory cannot be created or read, or if the thread cannot be
     /// spawned.
     pub fn open(directory: PathBuf, retention: Retention) -> io::Result<Self> {
-        std::fs::create_dir_all(&directory)?;
+        diwan_directories::create_durably(&directory)?;
         diwan_spool::record_losses(&directory);
         let counters = Counters::default();
         let index = Index::open(&directory, &counters)?;

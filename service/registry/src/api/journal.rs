@@ -222,7 +222,7 @@ impl Journal {
     ///
     /// The directory or the journal file cannot be accessed.
     pub(super) fn open(directory: &Path, unix_ms: u64) -> io::Result<(Self, Recovered)> {
-        std::fs::create_dir_all(directory)?;
+        diwan_directories::create_durably(directory)?;
         let path = directory.join(FILE);
         let mut file = OpenOptions::new()
             .create(true)
@@ -230,6 +230,8 @@ impl Journal {
             .read(true)
             .write(true)
             .open(&path)?;
+        diwan_directories::sync_parent(&path)?;
+
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
         let recovered = replay(&bytes);

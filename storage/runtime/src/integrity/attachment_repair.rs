@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use diwan_directories::create_durably;
 use diwan_raft::PeerId;
 use prost::Message as _;
 use tokio::sync::{Mutex, oneshot};
@@ -16,7 +17,6 @@ use super::damage::{Damage, DamageKind};
 use super::protocol::{CopyRequest, CopyResponse, OPEN_COPY, OPEN_TIMEOUT};
 use crate::address_filter::MEMBERS;
 use crate::attachments::{self, Transfer};
-use crate::directory::create_durably;
 use crate::error::FetchError;
 use crate::group::Hosted;
 use crate::handle::NodeHandle;

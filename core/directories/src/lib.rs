@@ -1,0 +1,40 @@
+//! Makes the names of files and directories durable.
+//!
+//! Syncing a file does not sync its name, nor the names of the directories above it. A directory
+//! that `create_dir_all` has made can vanish in a power failure, with all the synced files in it.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+/// Creates a directory and its missing parents, and syncs the name of each.
+///
+/// # Errors
+///
+/// A directory cannot be created or synced.
+pub fn create_durably(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+
+    create_durably(parent_of(path))?;
+    match fs::create_dir(path) {
+        // Another thread or process may have created it concurrently.
+        Err(error) if !path.is_dir() => Err(error),
+        _ => sync_parent(path),
+    }
+}
+
+/// Makes the creation, renaming or deletion of `path` durable.
+///
+/// # Errors
+///
+/// The directory of `path` cannot be opened or synced.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(parent_of(path))?.sync_all()
+}
+
+fn parent_of(path: &Path) -> &Path {
+    let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
+    parent.unwrap_or(Path::new("."))
+}
