@@ -135,7 +135,10 @@ impl StoredGroup<'_> {
 
         for index in snapshot::stored_indexes(&self.directory)?.into_iter().rev() {
             // The start reads only the lists of earlier snapshots. The scrub verifies their data.
-            let verified = if newest_intact == 0 {
+            // It never sees one with missing files, unless that is the base of the log.
+            let is_unlisted = index != self.compacted().index
+                && snapshot::has_missing_files(&snapshot::path_of(&self.directory, index));
+            let verified = if newest_intact == 0 || is_unlisted {
                 snapshot::check(&self.directory, index)
             } else {
                 snapshot::read_meta(&self.directory, index).map(drop)
