@@ -18,7 +18,8 @@ use serde_json::Value;
 use super::settings::Settings;
 use crate::Error;
 
-const TIMEOUT: Duration = Duration::from_secs(15);
+/// RocketMQ 5 scans its whole timer wheel for its statistics, which can take a busy broker over 15 s.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Committed offsets by group and topic, and then by queue.
 pub(super) type Offsets = BTreeMap<(String, String), BTreeMap<u32, u64>>;
