@@ -202,14 +202,17 @@ async fn rpc(State(facts): State<Facts>) -> Response {
     };
     let consumers = Consumer::services().into_iter().map(|name| {
         let mut consumer = describe(&name);
-        consumer["protocol"] = "bolt".into();
+        let bindings = Consumer::bindings_of(&name);
+        consumer["protocol"] = bindings.first().map_or("bolt", |it| it.scheme()).into();
         consumer
     });
     let consumers: Vec<Value> = consumers.collect();
+    let bindings = server.iter().flat_map(|server| server.bindings());
+    let protocols: Vec<&str> = bindings.map(|binding| binding.scheme()).collect();
     let providers = services.map(|name| {
         let mut provider = describe(name);
-        provider["protocols"] = "bolt".into();
-        provider["register"] = (!registries.is_empty()).into();
+        provider["protocols"] = protocols.join(",").into();
+        provider["register"] = server.as_ref().is_some_and(|it| it.has_registry()).into();
         provider["targetClassName"] = "".into();
         provider
     });

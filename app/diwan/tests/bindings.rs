@@ -244,9 +244,9 @@ async fn the_xid_baggage_trace_and_deadline_cross_every_pair_of_bindings() {
         });
         let call = in_span(trace.clone(), client.relay(vec![second.clone()]));
         let arrived = in_transaction("10.0.0.1:8091:7", call).await.unwrap();
-        // A Bolt header keeps the lower case that HTTP has given to a key.
-        let is_http = |url: &str| url.starts_with("tri") || url.starts_with("rest");
-        let order = if is_http(first) && second.starts_with("bolt") {
+        // A Bolt header keeps the lower case that HTTP has given to a key. Dubbo's Triple restores it.
+        let loses_case = first.ends_with("sofa") || first.starts_with("rest");
+        let order = if loses_case && second.starts_with("bolt") {
             ""
         } else {
             "42"

@@ -8,6 +8,7 @@ mod boot;
 mod governance;
 mod guard;
 mod plain_values;
+mod provider_attributes;
 mod registry;
 pub mod services;
 mod streams;

@@ -32,8 +32,8 @@ use syn::{ItemFn, ItemTrait, parse_macro_input};
 /// A method whose only parameter or whose result is a `Streaming<T>` is a streaming method of
 /// Triple. `#[rpc(http = "GET /orders/{id}")]` gives a method its own route in the REST binding.
 ///
-/// `codecs(hessian, json, protobuf)` lists the codecs that the service supports. The default is
-/// Hessian only. The client uses the first codec in the list.
+/// `codecs(hessian, fastjson2, json, protobuf)` lists the codecs that the service supports. The
+/// default is Hessian only. The client uses the first codec in the list.
 ///
 /// ```text
 /// #[diwan::service(interface = "com.x.Hello", version = "1.0")]

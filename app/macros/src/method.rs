@@ -1,10 +1,12 @@
 use proc_macro2::TokenStream;
-use quote::{format_ident, quote};
+use quote::{format_ident, quote, quote_spanned};
 use syn::ext::IdentExt as _;
 use syn::{
     Attribute, Error, FnArg, GenericArgument, Ident, LitStr, Pat, PathArguments, Result,
     ReturnType, TraitItemFn, Type, parse_quote,
 };
+
+use crate::service::has_codec;
 
 /// A parsed method of the service trait.
 pub(crate) struct Method {
@@ -162,7 +164,9 @@ impl Method {
         }
     }
 
-    fn codecs(&self, codecs: &[Ident]) -> TokenStream {
+    /// Generates the function that returns the method's codecs. The server and the client share it,
+    /// so that the compiler reports an unsuitable type once.
+    pub(crate) fn codec_function(&self, codecs: &[Ident]) -> TokenStream {
         let (arguments, value, exception) = (self.argument_tuple(), &self.value, self.exception());
         let (names, returns_text) = (self.parameter_names(), is_text(value));
         let are_text = self.arguments.iter().map(|(_, ty)| is_text(ty));
@@ -170,34 +174,42 @@ impl Method {
             Some(route) => quote!(::core::option::Option::Some(#route)),
             None => quote!(::core::option::Option::None),
         };
-        quote!(::diwan::rpc::codec::Codecs::<#arguments, #value, #exception>::new()#(.#codecs())*
-        .shape(::diwan::rpc::codec::Shape {
-            parameters: &[#((#names, #are_text)),*],
-            returns_text: #returns_text,
-            route: #route,
-        }))
+
+        let ident = &self.ident;
+        let codecs = codecs
+            .iter()
+            .map(|codec| Ident::new(&codec.to_string(), ident.span()));
+        let table = quote_spanned!(ident.span()=> ::diwan::rpc::codec::Codecs::<#arguments, #value, #exception>::new()#(.#codecs())*);
+        quote! {
+            fn #ident() -> ::diwan::rpc::codec::Codecs<#arguments, #value, #exception> {
+                #table.shape(::diwan::rpc::codec::Shape {
+                    parameters: &[#((#names, #are_text)),*],
+                    returns_text: #returns_text,
+                    route: #route,
+                })
+            }
+        }
     }
 
-    fn signatures(&self, codecs: &[Ident]) -> TokenStream {
-        if !codecs.iter().any(|codec| codec == "hessian") {
-            return quote!(::std::vec::Vec::new());
-        }
-        let arguments = self.argument_tuple();
-        quote!(<#arguments as ::diwan::rpc::codec::HessianArguments>::java_types())
+    /// Generates a call of the method's [`codec_function`](Self::codec_function).
+    fn codecs(&self, table: &Ident) -> TokenStream {
+        let ident = &self.ident;
+        quote!(#table::#ident())
     }
 
     /// Generates the method's entry in the service descriptor.
-    pub(crate) fn descriptor(&self, codecs: &[Ident]) -> TokenStream {
-        let (name, signatures) = (&self.java_name, self.signatures(codecs));
-        quote!(::diwan::rpc::server::MethodDescriptor { name: #name, signatures: #signatures })
+    pub(crate) fn descriptor(&self, table: &Ident) -> TokenStream {
+        let name = &self.java_name;
+        let codecs = self.codecs(table);
+        quote!(::diwan::rpc::server::MethodDescriptor { name: #name, signatures: #codecs.java_types() })
     }
 
     /// Generates the method's server-side worker, which holds an `Arc` of the implementation.
-    pub(crate) fn worker(&self, codecs: &[Ident]) -> TokenStream {
+    pub(crate) fn worker(&self, table: &Ident, codecs: &[Ident]) -> TokenStream {
         if self.is_stream() {
-            return self.stream_worker(codecs);
+            return self.stream_worker(table, codecs);
         }
-        let (ident, tuple, table) = (&self.ident, self.argument_tuple(), self.codecs(codecs));
+        let (ident, tuple, table) = (&self.ident, self.argument_tuple(), self.codecs(table));
         let names: Vec<_> = self.arguments.iter().map(|(name, _)| name).collect();
         let exception = self.exception();
         let wait = if self.blocking {
@@ -226,14 +238,14 @@ impl Method {
     }
 
     /// Generates a worker that adapts the method to a function from a stream to a stream.
-    fn stream_worker(&self, codecs: &[Ident]) -> TokenStream {
+    fn stream_worker(&self, table: &Ident, codecs: &[Ident]) -> TokenStream {
         let (ident, value, tuple, table) = (
             &self.ident,
             &self.value,
             self.argument_tuple(),
-            self.codecs(codecs),
+            self.codecs(table),
         );
-        let java_type = if codecs.iter().any(|codec| codec == "hessian") {
+        let java_type = if has_codec(codecs, "hessian") {
             quote!(<#value as ::diwan::hessian::JavaType>::java_boxed())
         } else {
             quote!(::core::default::Default::default())
@@ -244,7 +256,7 @@ impl Method {
             quote!(service.#ident(requests.single().await?.0).await)
         };
         if self.exception.is_some() {
-            result = quote!(#result.map_err(::diwan::rpc::RpcError::in_stream)?);
+            result = quote!(#result.map_err(::diwan::rpc::RpcError::of_stream_method)?);
         }
         if !self.streams_responses {
             result = quote!(::diwan::rpc::Streaming::iter([#result]));
@@ -299,10 +311,10 @@ impl Method {
     }
 
     /// Generates the initializer of the method's field in the client's method table.
-    pub(crate) fn client_value(&self, codecs: &[Ident]) -> TokenStream {
+    pub(crate) fn client_value(&self, table: &Ident) -> TokenStream {
         let (ident, name) = (&self.ident, &self.java_name);
-        let (signatures, table) = (self.signatures(codecs), self.codecs(codecs));
-        quote!(#ident: ::diwan::rpc::client::ClientMethod::new(#name, #signatures, #table))
+        let codecs = self.codecs(table);
+        quote!(#ident: ::diwan::rpc::client::ClientMethod::new(#name, #codecs.java_types(), #codecs))
     }
 
     /// Generates the typed client method.

@@ -5,7 +5,7 @@ use syn::{Error, Ident, ItemTrait, LitStr, Result, TraitItem, parse_quote};
 
 use crate::method::Method;
 
-const CODECS: [&str; 3] = ["hessian", "json", "protobuf"];
+const CODECS: [&str; 4] = ["hessian", "fastjson2", "json", "protobuf"];
 
 /// Parsed arguments of `#[diwan::service(...)]`.
 struct Arguments {
@@ -28,7 +28,9 @@ impl Arguments {
                 meta.parse_nested_meta(|codec| {
                     let ident = codec.path.require_ident()?.clone();
                     if !CODECS.iter().any(|known| ident == known) {
-                        return Err(codec.error("expected `hessian`, `json` or `protobuf`"));
+                        return Err(
+                            codec.error("expected `hessian`, `fastjson2`, `json` or `protobuf`")
+                        );
                     }
                     codecs.push(ident);
                     Ok(())
@@ -42,6 +44,11 @@ impl Arguments {
         if codecs.is_empty() {
             codecs.push(Ident::new("hessian", Span::call_site()));
         }
+        if has_codec(&codecs, "fastjson2") && !has_codec(&codecs, "hessian") {
+            let problem = "the codec `fastjson2` needs `hessian`";
+            return Err(Error::new(Span::call_site(), problem));
+        }
+
         let interface = interface.ok_or_else(|| {
             Error::new(
                 Span::call_site(),
@@ -54,6 +61,10 @@ impl Arguments {
             codecs,
         })
     }
+}
+
+pub(crate) fn has_codec(codecs: &[Ident], name: &str) -> bool {
+    codecs.iter().any(|codec| codec == name)
 }
 
 pub(crate) fn expand(arguments: TokenStream, mut item: ItemTrait) -> Result<TokenStream> {
@@ -89,10 +100,12 @@ pub(crate) fn expand(arguments: TokenStream, mut item: ItemTrait) -> Result<Toke
         format_ident!("{name}Client"),
         format_ident!("{name}Methods"),
     );
-    let descriptors = methods.iter().map(|method| method.descriptor(&codecs));
-    let workers = methods.iter().map(|method| method.worker(&codecs));
+    let descriptors = methods.iter().map(|method| method.descriptor(&table));
+    let workers = methods.iter().map(|method| method.worker(&table, &codecs));
     let fields = methods.iter().map(Method::client_field);
-    let values = methods.iter().map(|method| method.client_value(&codecs));
+    let values = methods.iter().map(|method| method.client_value(&table));
+    let tables = methods.iter().map(|method| method.codec_function(&codecs));
+    let has_fastjson2 = has_codec(&codecs, "fastjson2");
     let calls = methods.iter().map(Method::client_method);
     let server_about =
         format!("Serves `{interface}:{version}` with an implementation of [`{name}`].");
@@ -127,6 +140,10 @@ pub(crate) fn expand(arguments: TokenStream, mut item: ItemTrait) -> Result<Toke
             fn worker(&self) -> ::std::vec::Vec<::std::rc::Rc<dyn ::diwan::rpc::server::MethodWorker>> {
                 ::std::vec![#(#workers),*]
             }
+
+            fn has_fastjson2(&self) -> bool {
+                #has_fastjson2
+            }
         }
 
         #[doc = #client_about]
@@ -139,6 +156,11 @@ pub(crate) fn expand(arguments: TokenStream, mut item: ItemTrait) -> Result<Toke
 
         struct #table {
             #(#fields,)*
+        }
+
+        #[allow(clippy::type_complexity)]
+        impl #table {
+            #(#tables)*
         }
 
         impl ::diwan::rpc::ServiceClient for #client {

@@ -19,6 +19,8 @@ pub struct Codecs<A, T, E> {
     /// The codec that was added first, which consumers use by default.
     pub(crate) first: u8,
     pub(crate) shape: Shape,
+    /// Whether the Hessian form may be converted to and from fastjson2.
+    pub(crate) has_fastjson2: bool,
 }
 
 /// The facts about a method's declaration that HTTP needs. `#[diwan::service]` generates them.
@@ -46,6 +48,7 @@ pub struct MethodInfo {
 
 #[derive(Debug)]
 pub(crate) struct HessianCodec<A, T, E> {
+    java_types: fn() -> Vec<Cow<'static, str>>,
     pub(crate) encode_arguments: fn(&A, &mut Encoder<'_>),
     pub(crate) decode_arguments: for<'de> fn(&mut Decoder<'de>) -> HessianResult<A>,
     pub(crate) encode_value: fn(&T) -> &dyn Encode,
@@ -72,6 +75,7 @@ impl<A, T, E> Codecs<A, T, E> {
             protobuf: None,
             first: 0,
             shape: Shape::default(),
+            has_fastjson2: false,
         }
     }
 
@@ -95,11 +99,12 @@ impl<A, T, E> Codecs<A, T, E> {
     pub fn hessian(mut self) -> Self
     where
         A: HessianArguments,
-        T: Encode + for<'de> Decode<'de>,
-        E: Encode + for<'de> Decode<'de>,
+        T: HessianValue,
+        E: HessianValue,
     {
         self.added(code::HESSIAN2);
         self.hessian = Some(HessianCodec {
+            java_types: A::java_types,
             encode_arguments: A::encode,
             decode_arguments: |decoder| A::decode(decoder),
             encode_value: |value| value,
@@ -108,6 +113,21 @@ impl<A, T, E> Codecs<A, T, E> {
             decode_exception: |decoder| E::decode(decoder),
         });
         self
+    }
+
+    /// Also allows fastjson2 over Dubbo2 and Triple, in addition to Hessian. It sends ordinals, so
+    /// each enum must have Java's constants in Java's order.
+    pub fn fastjson2(mut self) -> Self {
+        self.has_fastjson2 = true;
+        self
+    }
+
+    /// Returns the Java type of each argument, if Hessian has been added.
+    pub fn java_types(&self) -> Vec<Cow<'static, str>> {
+        let hessian = self.hessian.as_ref();
+        hessian
+            .map(|hessian| (hessian.java_types)())
+            .unwrap_or_default()
     }
 
     /// Adds JSON (codec 12). As with Jackson, a single argument is encoded as itself and several as
@@ -168,6 +188,29 @@ fn text(error: impl Display) -> String {
     error.to_string()
 }
 
+/// A result or an exception that can be serialized with Hessian. As a single bound, it makes a
+/// missing derive a single error.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no Java counterpart",
+    label = "this method uses it",
+    note = "add `#[derive(diwan::Hessian)]` and `#[hessian(class = \"..\")]` to your own types"
+)]
+pub trait HessianValue: Encode + for<'de> Decode<'de> {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Encode + for<'de> Decode<'de>> HessianValue for T {}
+
+/// An argument that can be serialized with Hessian.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no Java counterpart",
+    label = "this method uses it",
+    note = "add `#[derive(diwan::Hessian)]` and `#[hessian(class = \"..\")]` to your own types"
+)]
+pub trait HessianArgument: Encode + for<'de> Decode<'de> + JavaType {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Encode + for<'de> Decode<'de> + JavaType> HessianArgument for T {}
+
 /// A tuple of arguments that can be serialized with Hessian.
 pub trait HessianArguments: Sized {
     /// Encodes the arguments in order.
@@ -220,7 +263,7 @@ impl<A: Serialize + DeserializeOwned> JsonArguments for (A,) {
 
 macro_rules! tuples {
     ($(($($name:ident $index:tt),*);)*) => {$(
-        impl<$($name: Encode + for<'de> Decode<'de> + JavaType),*> HessianArguments for ($($name,)*) {
+        impl<$($name: HessianArgument),*> HessianArguments for ($($name,)*) {
             fn encode(&self, _encoder: &mut Encoder<'_>) {
                 $(self.$index.encode(_encoder);)*
             }

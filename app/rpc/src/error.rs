@@ -53,6 +53,18 @@ impl<E> RpcError<E> {
     }
 }
 
+/// Lets a method pass on the error of its own call with `?`. A failure outside the called method
+/// becomes a `RuntimeException`.
+impl From<RpcError<Throwable>> for Throwable {
+    fn from(error: RpcError<Throwable>) -> Self {
+        match error {
+            RpcError::Exception(exception) => exception,
+            RpcError::Thrown(thrown) => *thrown,
+            failure => Throwable::new("java.lang.RuntimeException", failure.to_string()),
+        }
+    }
+}
+
 /// Categories of call failure, modelled on SOFARPC's `RpcErrorType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorKind {

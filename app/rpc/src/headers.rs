@@ -15,6 +15,7 @@ use crate::{Context, ErrorKind};
 /// Response header that names the kind of a Diwan server's error. A status code alone does not
 /// prove that the method was not executed, because a method or a proxy can return any code.
 const ERROR_KIND: &str = "diwan-error";
+const EXCEPTION: &str = "exception";
 /// Request header with the name of the calling application.
 pub(crate) const APPLICATION: &str = "tri-consumer-appname";
 
@@ -47,6 +48,15 @@ pub(crate) fn mark_rejection(headers: &mut HeaderMap, rejection: Rejection) {
     if let Some((_, name)) = kind {
         headers.insert(ERROR_KIND, HeaderValue::from_static(name));
     }
+}
+
+/// Marks an error status as the method's own, whatever its code usually means.
+pub(crate) fn mark_exception(headers: &mut HeaderMap) {
+    headers.insert(ERROR_KIND, HeaderValue::from_static(EXCEPTION));
+}
+
+pub(crate) fn is_marked_exception(headers: &HeaderMap) -> bool {
+    text(headers, ERROR_KIND) == Some(EXCEPTION)
 }
 
 /// Returns the kind of error that a Diwan server reported.
@@ -105,8 +115,19 @@ pub(crate) fn context(
     now: Instant,
     timeout: Option<Duration>,
 ) -> Arc<Context> {
+    context_of(texts(headers), now, timeout)
+}
+
+/// Creates the context of a request from the names and values of its headers.
+pub(crate) fn context_of(
+    entries: impl Iterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
+    now: Instant,
+    timeout: Option<Duration>,
+) -> Arc<Context> {
     let mut block = Vec::with_capacity(512);
-    for (name, value) in texts(headers) {
+    for (name, value) in entries {
+        let name = name.as_ref();
+        let value = value.as_ref();
         write_entry(&mut block, name, value);
         if name == APPLICATION {
             write_entry(&mut block, APP, value);

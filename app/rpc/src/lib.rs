@@ -34,6 +34,7 @@ mod context;
 #[cfg(feature = "dubbo")]
 mod dubbo;
 mod error;
+mod form;
 pub mod guard;
 #[cfg(any(feature = "triple", feature = "rest"))]
 mod headers;
@@ -49,6 +50,8 @@ mod triple;
 pub use binding::{Binding, NO_VERSION};
 pub use client::{Consumer, ConsumerOptions, ServiceClient};
 pub use context::Context;
+#[cfg(feature = "triple")]
+pub use diwan_triple::{Code, Status};
 pub use error::{ErrorKind, NoException, RpcError, SetupError};
 #[cfg(feature = "rest")]
 pub use rest::{HttpCall, HttpResponse};

@@ -8,7 +8,7 @@ use crate::driver::Handle;
 use crate::error::{TransactionError, TxError, TxSetupError};
 use crate::options::TxOptions;
 use crate::state::{Failure, Role};
-use crate::tcc::{Resources, Tcc, TccAction};
+use crate::tcc::{End, Resources, Tcc, TccAction, end_of};
 
 /// Maximum length of a name or xid. Seata's codec prefixes them with an `i16` length.
 const SHORT_TEXT_MAX: usize = i16::MAX as usize;
@@ -217,15 +217,21 @@ impl TxClient {
     ///
     /// Fails if the action's name is invalid or already registered.
     pub fn tcc<A: TccAction>(&self, action: A) -> Result<Tcc<A>, TxSetupError> {
-        let name = action.name().to_owned();
+        let action = Arc::new(action);
+        self.add_resource(action.name(), end_of(action.clone()))?;
+        Ok(Tcc::new(self.clone(), action))
+    }
+
+    /// Registers the function that commits and rolls back the branches of a resource.
+    pub(crate) fn add_resource(&self, name: &str, end: End) -> Result<(), TxSetupError> {
         let is_name = !name.is_empty() && !name.contains(',') && name.len() <= SHORT_TEXT_MAX;
         if !is_name {
-            return Err(TxSetupError::Resource(name));
+            return Err(TxSetupError::Resource(name.to_owned()));
         }
-        let action = Arc::new(action);
-        self.shared.resources.add(&name, &action)?;
-        self.shared.rm.add_resource(name);
-        Ok(Tcc::new(self.clone(), action))
+
+        self.shared.resources.add(name, end)?;
+        self.shared.rm.add_resource(name.to_owned());
+        Ok(())
     }
 
     /// Registers a branch in a transaction and returns the branch ID.

@@ -6,7 +6,8 @@
 //! [`XidFilter`] and [`http`] propagate it to other services.
 //!
 //! A [`TccAction`] is a branch that is tried and then committed or rolled back. A [`fence`]
-//! protects it against duplicate and out-of-order operations.
+//! protects it against duplicate and out-of-order operations. With the feature `mysql`,
+//! `XaPool` makes ordinary SQL a branch.
 //!
 //! The protocol state machine is in `state/`. It uses no clock and no socket.
 
@@ -26,6 +27,8 @@ mod rpc;
 mod state;
 mod tcc;
 mod transactional;
+#[cfg(feature = "mysql")]
+mod xa;
 
 pub use client::TxClient;
 pub use context::{current_xid, in_transaction, outside};
@@ -36,3 +39,5 @@ pub use options::TxOptions;
 pub use rpc::XidFilter;
 pub use tcc::{Branch, PrepareError, Tcc, TccAction};
 pub use transactional::{Propagation, Transactional};
+#[cfg(feature = "mysql")]
+pub use xa::{XaError, XaPool, XaTransaction};

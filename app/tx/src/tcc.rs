@@ -154,9 +154,26 @@ impl<A: TccAction> Tcc<A> {
     }
 }
 
-type Work = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+pub(crate) type Work = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 /// Commits (true) or rolls back (false) a branch, given its application data.
-type End = Box<dyn Fn(bool, Branch, &str) -> Work + Send + Sync>;
+pub(crate) type End = Box<dyn Fn(bool, Branch, &str) -> Work + Send + Sync>;
+
+/// Returns the function that runs the second phase of an action.
+pub(crate) fn end_of<A: TccAction>(action: Arc<A>) -> End {
+    Box::new(move |commit, branch: Branch, data: &str| -> Work {
+        let (action, arguments) = (action.clone(), data::read(data));
+        Box::pin(async move {
+            let arguments = arguments
+                .map_err(|why| format!("invalid application data of the branch: {why}"))?;
+            let done = if commit {
+                action.commit(&branch, arguments).await
+            } else {
+                action.rollback(&branch, arguments).await
+            };
+            done.map_err(|error| error.to_string())
+        })
+    })
+}
 
 /// A type-erased action and the runtime on which its steps run.
 struct Resource {
@@ -169,31 +186,14 @@ struct Resource {
 pub(crate) struct Resources(Arc<Mutex<BTreeMap<String, Arc<Resource>>>>);
 
 impl Resources {
-    pub(crate) fn add<A: TccAction>(
-        &self,
-        name: &str,
-        action: &Arc<A>,
-    ) -> Result<(), TxSetupError> {
+    pub(crate) fn add(&self, name: &str, end: End) -> Result<(), TxSetupError> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.contains_key(name) {
             return Err(TxSetupError::Duplicate(name.to_owned()));
         }
-        let action = action.clone();
-        let end = move |commit, branch: Branch, data: &str| -> Work {
-            let (action, arguments) = (action.clone(), data::read(data));
-            Box::pin(async move {
-                let arguments = arguments
-                    .map_err(|why| format!("invalid application data of the branch: {why}"))?;
-                let done = if commit {
-                    action.commit(&branch, arguments).await
-                } else {
-                    action.rollback(&branch, arguments).await
-                };
-                done.map_err(|error| error.to_string())
-            })
-        };
+
         let resource = Resource {
-            end: Box::new(end),
+            end,
             runtime: Runtime::try_current().ok(),
         };
         all.insert(name.to_owned(), Arc::new(resource));
@@ -218,7 +218,7 @@ async fn carry_out(resource: Option<Arc<Resource>>, commit: bool, end: BranchEnd
     let (xid, branch_id) = (&end.xid, end.branch_id);
     let Some(resource) = resource else {
         let why = format!(
-            "TCC resource {:?} is not registered in this process",
+            "resource {:?} is not registered in this process",
             end.resource_id
         );
         tracing::error!(xid, branch_id, why, "cannot commit or roll back a branch");
@@ -331,8 +331,8 @@ mod tests {
     #[tokio::test]
     async fn each_order_is_answered_as_the_original_answers_it() {
         let resources = Resources::default();
-        resources.add("told", &Arc::new(Told)).unwrap();
-        let again = resources.add("told", &Arc::new(Told));
+        resources.add("told", end_of(Arc::new(Told))).unwrap();
+        let again = resources.add("told", end_of(Arc::new(Told)));
         assert!(matches!(again, Err(TxSetupError::Duplicate(name)) if name == "told"));
         let branches = resources.branches();
         let well = data::write(&How { how: "well".into() }, 7, None).unwrap();

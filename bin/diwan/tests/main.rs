@@ -15,6 +15,7 @@ mod console;
 mod conventions;
 mod demo;
 mod docs;
+mod dubbo_rules;
 mod fencing;
 mod full_disk;
 mod generate;

@@ -1676,6 +1676,8 @@ export interface SagaDefinition {
   version: string;
   /** The number of states. */
   states: number;
+  /** The checker's errors, if the definition can lose money. Only the list of definitions has them. */
+  errors?: string[];
   /** The JSON text as it was stored. */
   text: string;
   drawing: SagaDrawing;
@@ -1765,6 +1767,8 @@ export interface SagaMachine {
   version: string;
   /** The number of states. */
   states: number;
+  /** The checker's errors, if the definition can lose money. Only the list of definitions has them. */
+  errors?: string[];
 }
 
 /** A failed call that is being retried under the state's `Retry` policy. */

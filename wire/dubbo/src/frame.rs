@@ -186,6 +186,17 @@ pub fn set_id(frame: &mut [u8], id: u64) {
     frame[4..12].copy_from_slice(&id.to_be_bytes());
 }
 
+/// Updates the header of an encoded frame whose body has been replaced with one in `serialization`.
+///
+/// # Panics
+///
+/// Panics if `frame` is shorter than the fixed header.
+pub fn set_serialization(frame: &mut [u8], serialization: u8) {
+    let length = (frame.len() - HEAD_BYTES) as u32;
+    frame[2] = frame[2] & !SERIALIZATION | serialization & SERIALIZATION;
+    frame[12..HEAD_BYTES].copy_from_slice(&length.to_be_bytes());
+}
+
 impl Head {
     /// Appends the fixed header with a placeholder for the length.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {

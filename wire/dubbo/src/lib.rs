@@ -24,7 +24,7 @@ pub use call::{
 };
 pub use frame::{
     DecodeError, Decoded, FRAME_BYTES_MAX_DEFAULT, Frame, HEAD_BYTES, Head, Kind, MAGIC,
-    RefusedFrame, Status, decode, set_id,
+    RefusedFrame, Status, decode, set_id, set_serialization,
 };
 pub use request::{BodyError, RequestBody, RequestHead};
 pub use write::{write_error, write_event, write_heartbeat, write_readonly};

@@ -1,5 +1,6 @@
 //! Support code for `#[derive(Hessian)]`. Not part of the public API.
 
+use std::borrow::Cow;
 use std::marker::PhantomData;
 
 pub use crate::class::{Class, Typed, concat_names, definition, definition_len};
@@ -164,6 +165,23 @@ pub fn missing<'de, T: Decode<'de>>(
     })
 }
 
+/// Returns whether an omitted field gets its value from the struct's `Default`. A sender without a
+/// schema omits the fields that are zero or null.
+pub fn applies_defaults(d: &Decoder<'_>) -> bool {
+    !d.is_schemaless()
+}
+
+/// Returns the class of the next value. An untyped map stands for the `declared` class.
+pub fn class_or_declared<'de>(
+    d: &mut Decoder<'de>,
+    declared: &'static str,
+) -> Result<Option<Cow<'de, str>>> {
+    match d.peek_class()? {
+        None if d.is_map_next()? => Ok(Some(declared.into())),
+        class => Ok(class),
+    }
+}
+
 /// Returns the error for a null where a struct was expected.
 #[cold]
 pub fn null(offset: usize, expected: &'static str) -> Error {
@@ -177,6 +195,12 @@ pub fn next_number(e: &Encoder<'_>) -> u32 {
 
 /// Writes an enum constant as an object with a `name` field (`EnumSerializer`).
 pub fn write_constant(e: &mut Encoder<'_>, typed: &'static Typed, name: &str) {
+    if e.marks_exact_types() {
+        e.object_dyn(typed.class.name, &["name", crate::ENUM_MARKER]);
+        e.str(name);
+        return e.null();
+    }
+
     if !e.writes_constant_names() {
         e.object_of(typed);
     }
@@ -208,7 +232,10 @@ where
             })
     };
     if let Some(name) = d.classless_text()? {
-        return find(&name);
+        // A Java name cannot start with a digit, so a number is an ordinal.
+        let ordinal = name.parse::<usize>().ok().filter(|_| d.is_schemaless());
+        let constant = ordinal.and_then(|ordinal| constants.get(ordinal));
+        return constant.map_or_else(|| find(&name), |(_, value)| Ok(*value));
     }
     let Some(head) = d.object_begin()? else {
         return Err(null(offset, class));

@@ -6,6 +6,10 @@ use std::borrow::Cow;
 ///
 /// SOFARPC sends these names as the `methodArgSigs` of a request
 /// (`sofastack/sofa-rpc:core-impl/codec-api/.../SofaRequest`), for example `int`, `java.lang.String` or `java.util.List`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no Java counterpart",
+    note = "add `#[derive(diwan::Hessian)]` and `#[hessian(class = \"..\")]` to your own types"
+)]
 pub trait JavaType {
     /// Returns the Java type name, such as `int`, `java.util.List`, `[Ljava.lang.String;` or
     /// `com.diwan.bench.Order`.

@@ -28,6 +28,7 @@
 #![warn(missing_docs)]
 
 mod class;
+mod convert;
 mod decode;
 mod dialect;
 mod encode;
@@ -42,18 +43,24 @@ mod words;
 pub mod derive_support;
 #[doc(hidden)]
 pub mod testing;
+#[doc(hidden)]
+pub mod time_text;
 
 pub use class::{Class, Typed};
-pub use decode::{Decode, Decoder, DenyList, ListHead, MapHead, ObjectHead, TextConverter};
+pub use convert::ConvertError;
+pub use decode::{
+    Decode, Decoder, DenyList, ListHead, MapHead, ObjectHead, TextConverter, ValueAdapter,
+};
 pub use dialect::Dialect;
 pub use diwan_hessian_derive::Hessian;
-pub use encode::{Encode, Encoder};
+pub use encode::{ENUM_MARKER, Encode, Encoder};
 pub use error::{Error, Result};
 pub use java_type::{JavaType, array_class, array_of, element_of};
 pub use limits::Limits;
 pub use types::{
     BigDecimal, BigInteger, Bytes, Date, Duration, Instant, JavaArray, JavaClass, JavaMap,
-    LocalDate, LocalDateTime, LocalTime, Locale, MonthDay, OffsetDateTime, OffsetTime, Period,
-    Shared, SharedRef, StackFrame, Throwable, Year, YearMonth, ZoneId, ZoneOffset, ZonedDateTime,
+    LocalDate, LocalDateTime, LocalTime, Locale, MonthDay, OffsetDateTime, OffsetTime, OrderedMap,
+    OrderedSet, Period, Shared, SharedRef, SqlDate, SqlTime, SqlTimestamp, StackFrame, Throwable,
+    Year, YearMonth, ZoneId, ZoneOffset, ZonedDateTime,
 };
 pub use value::{Builder, Kind, NodeId, Value, ValueRef};

@@ -4,6 +4,7 @@
 mod bad_input;
 mod bolt;
 mod conformance;
+mod conversions;
 mod corpus;
 mod derive;
 mod dialects;

@@ -2,14 +2,15 @@
 //!
 //! JSON does not distinguish an `int` from a `long`. [`Types`] describes an application's classes,
 //! and [`to_value`] uses it to choose the Java types. [`Generator`] writes Rust source code for the
-//! classes of a jar.
+//! classes of a jar. [`fastjson2`] converts Dubbo's other serialization to and from Hessian.
 
+pub mod fastjson2;
 mod generate;
 mod generic;
 mod json;
 mod types;
 
-pub use generate::{GenerateError, Generator};
+pub use generate::{GenerateError, Generated, Generator};
 pub use generic::{TooComplex, generalize, realize};
 pub use json::{
     ConversionError, Guess, convert_text, from_plain_json, from_value, from_value_as_before, guess,

@@ -1,6 +1,11 @@
 //! Length-prefixed messages.
 
+use std::io::{Read as _, Write as _};
+
 use bytes::{Buf as _, Bytes, BytesMut};
+use flate2::Compression;
+use flate2::bufread::MultiGzDecoder;
+use flate2::write::GzEncoder;
 use thiserror::Error;
 
 /// Length of the compression flag and the message length.
@@ -9,9 +14,12 @@ const PREFIX_BYTES: usize = 5;
 /// Error from splitting a stream into messages. The rest of the stream cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum FramingError {
-    /// The message is compressed, or its flag is invalid.
-    #[error("byte 0: the message has the flag {0}, but compression is not supported")]
+    /// The message has another compression than gzip, or its flag is invalid.
+    #[error("byte 0: the message has the flag {0}, but its grpc-encoding is not gzip")]
     Compressed(u8),
+    /// A compressed message is corrupt.
+    #[error("byte 5: the message is not valid gzip")]
+    Gzip,
     /// The declared length exceeds the limit.
     #[error("byte 1: the message of {bytes} bytes exceeds the limit of {limit}")]
     TooLarge {
@@ -34,6 +42,31 @@ pub fn frame(write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     out.into()
 }
 
+/// Compresses a message that [`frame`] has returned.
+pub fn compress(message: &[u8]) -> Bytes {
+    let mut compressed = BytesMut::from(frame(|out| {
+        let mut encoder = GzEncoder::new(out, Compression::fast());
+        // Writing into a vector cannot fail.
+        let _ = encoder.write_all(&message[PREFIX_BYTES..]);
+        let _ = encoder.finish();
+    }));
+    compressed[0] = 1;
+    compressed.freeze()
+}
+
+fn decompress(compressed: &[u8], limit: usize) -> Result<Bytes, FramingError> {
+    let mut message = Vec::new();
+    let mut decoder = MultiGzDecoder::new(compressed).take((limit as u64).saturating_add(1));
+    let bytes = decoder
+        .read_to_end(&mut message)
+        .map_err(|_| FramingError::Gzip)?;
+
+    if bytes > limit {
+        return Err(FramingError::TooLarge { bytes, limit });
+    }
+    Ok(message.into())
+}
+
 /// Splits the chunks of a stream into messages. A message within one chunk is not copied.
 #[derive(Debug)]
 pub struct Deframer {
@@ -42,6 +75,7 @@ pub struct Deframer {
     /// The latest chunk, if `partial` is empty.
     chunk: Bytes,
     bytes_max: usize,
+    accepts_gzip: bool,
 }
 
 impl Deframer {
@@ -51,7 +85,13 @@ impl Deframer {
             partial: BytesMut::new(),
             chunk: Bytes::new(),
             bytes_max,
+            accepts_gzip: false,
         }
+    }
+
+    /// Decompresses the messages that have the flag. The size limit applies to the result too.
+    pub fn accept_gzip(&mut self) {
+        self.accepts_gzip = true;
     }
 
     /// Adds the next chunk of the stream.
@@ -74,7 +114,7 @@ impl Deframer {
     ///
     /// # Errors
     ///
-    /// Returns an error if the message is compressed or too large.
+    /// Returns an error if the message is too large or cannot be decompressed.
     pub fn message(&mut self) -> Result<Option<Bytes>, FramingError> {
         let input: &[u8] = if self.partial.is_empty() {
             &self.chunk
@@ -85,7 +125,7 @@ impl Deframer {
             return Ok(None);
         };
         let (bytes, limit) = (u32::from_be_bytes(length) as usize, self.bytes_max);
-        if flag != 0 {
+        if flag > u8::from(self.accepts_gzip) {
             return Err(FramingError::Compressed(flag));
         }
         if bytes > limit {
@@ -98,7 +138,12 @@ impl Deframer {
             self.chunk = std::mem::take(&mut self.partial).freeze();
         }
         self.chunk.advance(PREFIX_BYTES);
-        Ok(Some(self.chunk.split_to(bytes)))
+
+        let message = self.chunk.split_to(bytes);
+        if flag == 0 {
+            return Ok(Some(message));
+        }
+        decompress(&message, limit).map(Some)
     }
 
     /// Checks that the stream ended between two messages.

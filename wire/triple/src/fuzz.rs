@@ -8,6 +8,7 @@ use crate::{Deframer, RequestWrapper, ResponseWrapper, Status, frame, parse_time
 /// Returns the messages of a stream that arrives in chunks of `size` bytes.
 fn messages(stream: &[u8], size: usize) -> Vec<Bytes> {
     let (mut deframer, mut found) = (Deframer::new(1 << 20), Vec::new());
+    deframer.accept_gzip();
     for chunk in stream.chunks(size) {
         deframer.push(Bytes::copy_from_slice(chunk));
         while let Ok(Some(message)) = deframer.message() {
@@ -77,6 +78,27 @@ mod tests {
                 Err(error)
             );
         }
+    }
+
+    #[test]
+    fn a_compressed_message_is_bounded_and_verified() {
+        let read = |stream: Bytes| {
+            let mut deframer = Deframer::new(1_000);
+            deframer.accept_gzip();
+            deframer.push(stream);
+            deframer.message()
+        };
+        let zeros = |count| crate::compress(&frame(|out| out.extend(vec![0; count])));
+
+        assert_eq!(read(zeros(1_000)), Ok(Some(vec![0; 1_000].into())));
+        assert!(matches!(
+            read(zeros(50_000)),
+            Err(FramingError::TooLarge { .. })
+        ));
+        assert_eq!(
+            read(Bytes::from_static(&[1, 0, 0, 0, 1, 7])),
+            Err(FramingError::Gzip)
+        );
     }
 
     proptest! {

@@ -17,6 +17,6 @@ pub mod names;
 mod status;
 mod wrapper;
 
-pub use framing::{Deframer, FramingError, frame};
+pub use framing::{Deframer, FramingError, compress, frame};
 pub use status::{Code, Status, format_timeout, parse_timeout};
 pub use wrapper::{RequestWrapper, ResponseWrapper, WrapperError};

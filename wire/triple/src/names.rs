@@ -25,3 +25,13 @@ pub const HESSIAN4: &str = "hessian4";
 /// Serialization name of the Hessian draft in SOFARPC's wrappers. In Dubbo's wrappers it is a
 /// synonym of [`HESSIAN4`].
 pub const HESSIAN2: &str = "hessian2";
+/// Serialization name of fastjson2 in a wrapper.
+pub const FASTJSON2: &str = "fastjson2";
+/// Header with the compression of the sender's messages.
+pub const ENCODING: &str = "grpc-encoding";
+/// Header with the compressions that the sender can read.
+pub const ACCEPT_ENCODING: &str = "grpc-accept-encoding";
+/// The only supported compression.
+pub const GZIP: &str = "gzip";
+/// Header with a percent-encoded JSON object, which maps header names to their original spelling.
+pub const HEADER_CONVERT: &str = "tri-header-convert";

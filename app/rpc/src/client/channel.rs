@@ -6,16 +6,17 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use diwan_hessian::{Dialect, Encoder, Throwable};
+use diwan_hessian::{Encoder, Throwable};
 use diwan_net::bolt::{CallError, PeerState};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 
-use super::Failure;
+use super::{Failure, Provider};
 use crate::ErrorKind;
 use crate::attachments::Entries;
 use crate::binding::ServiceKey;
 use crate::codec::Shape;
+use crate::form::Form;
 
 /// Encodes the arguments of a call in Hessian.
 pub(crate) type EncodeHessian<'a> = dyn Fn(&mut Encoder<'_>) + Sync + 'a;
@@ -32,6 +33,7 @@ pub(crate) struct Call<'a> {
     pub(crate) codec: u8,
     pub(crate) hessian: Option<&'a EncodeHessian<'a>>,
     pub(crate) content: &'a EncodeContent<'a>,
+    pub(crate) has_fastjson2: bool,
     pub(crate) oneway: bool,
     /// The arguments and headers of a call that has no Java method.
     #[cfg(feature = "rest")]
@@ -53,14 +55,22 @@ pub(crate) struct Request<'a> {
     pub(crate) call: &'a Call<'a>,
     pub(crate) entries: Entries<'a>,
     pub(crate) timeout: Duration,
+    pub(crate) provider: &'a Provider,
+}
+
+impl Request<'_> {
+    /// Returns whether the request is sent in fastjson2. Every Dubbo provider also accepts Hessian.
+    pub(crate) fn uses_fastjson2(&self) -> bool {
+        self.call.has_fastjson2 && self.provider.prefers_fastjson2()
+    }
 }
 
 /// The result of a method, not yet decoded.
 pub(crate) enum Body {
     /// A return value in Hessian.
-    Value(Dialect, Vec<u8>),
+    Value(Form, Vec<u8>),
     /// An exception in Hessian.
-    Exception(Dialect, Vec<u8>),
+    Exception(Form, Vec<u8>),
     /// A return value in another codec.
     Content(u8, Vec<u8>),
     /// An exception of which only a status and a message were transmitted.

@@ -9,7 +9,6 @@ use diwan_call::Record;
 use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Throwable, Value};
 use diwan_metrics::Side;
 use diwan_sofarpc::names::{REQUEST_BAGGAGE, codec as code};
-use tokio::sync::watch;
 
 use super::block_on::on_worker;
 use super::bolt::{BoltAttempt, record_connection};
@@ -18,7 +17,10 @@ use super::consumer::{CallOptions, Cluster, ConsumerOptions, TIMEOUT_DEFAULT, TI
 use super::endpoint::{Endpoint, Transport};
 use super::response::{Failure, MethodReply, read};
 use super::select::Selection;
-use super::{Body, Call, CallInfo, ClientMethod, Decoders, Provider, Request};
+use super::{
+    Body, Call, CallInfo, ClientMethod, Decoders, Discovery, OVERRIDE_PREFIX, Provider, Request,
+    RoutedCall,
+};
 use crate::attachments;
 use crate::binding::ServiceKey;
 use crate::codec::{Codecs, Shape};
@@ -35,7 +37,7 @@ const UNSENT_RETRIES_MAX: usize = 3;
 pub(super) struct Inner {
     pub(super) service: String,
     pub(super) options: ConsumerOptions,
-    selection: Selection,
+    pub(super) selection: Selection,
 }
 
 /// A type-erased outgoing call.
@@ -91,11 +93,10 @@ type Encoded = Result<Vec<u8>, String>;
 impl Inner {
     pub(super) fn new(
         service: String,
-        providers: watch::Receiver<Arc<[Provider]>>,
-        first_list_timeout: Option<Duration>,
+        discovery: &dyn Discovery,
         options: ConsumerOptions,
     ) -> Result<Self, SetupError> {
-        let selection = Selection::new(providers, first_list_timeout, &options)?;
+        let selection = Selection::new(&service, discovery, &options)?;
         Ok(Self {
             service,
             options,
@@ -155,6 +156,7 @@ impl Inner {
             codec: self.codec(&method.codecs)?,
             hessian,
             content,
+            has_fastjson2: method.codecs.has_fastjson2,
             oneway,
             #[cfg(feature = "rest")]
             http: None,
@@ -209,6 +211,7 @@ impl Inner {
             codec: code::HESSIAN2,
             hessian: Some(&encode),
             content: &|_| None,
+            has_fastjson2: false,
             oneway: false,
             #[cfg(feature = "rest")]
             http: None,
@@ -237,6 +240,7 @@ impl Inner {
             codec: code::JSON,
             hessian: None,
             content: &|_| None,
+            has_fastjson2: false,
             oneway: false,
             http: Some(http),
         };
@@ -262,7 +266,7 @@ impl Inner {
         let outcome = async {
             let mut attempts = self.attempts().await?;
             loop {
-                let endpoint = self.next_provider(call, &mut attempts, timings)?;
+                let endpoint = self.next_provider(call, entries, &mut attempts, timings)?;
                 let outcome = self
                     .attempt(&endpoint, call, entries, decoders, timings)
                     .await;
@@ -370,10 +374,11 @@ impl Inner {
     pub(super) fn next_provider(
         &self,
         call: &Outgoing<'_>,
+        entries: &Entries,
         attempts: &mut Attempts,
         timings: &mut PhaseTimings,
     ) -> Result<Arc<Endpoint>, Failure> {
-        let selected = self.select(call, &attempts.tried, timings);
+        let selected = self.select(call, entries, &attempts.tried, timings);
         // If no provider is left, the previous attempt's error is more informative.
         selected.map_err(|failure| attempts.last.take().unwrap_or(failure))
     }
@@ -434,7 +439,7 @@ impl Inner {
         decoders: &Decoders<T, E>,
         timings: &mut PhaseTimings,
     ) -> Result<MethodReply<T, E>, Failure> {
-        let timeout = self.time_left(call.options, &endpoint.provider)?;
+        let timeout = self.time_left(call, endpoint)?;
         let baggage = call.options.response_baggage.as_ref();
         let answered = match &endpoint.client {
             Transport::Bolt(client) => {
@@ -451,7 +456,8 @@ impl Inner {
                 read(&frame, decoders)
             }
             Transport::Other(channel) => {
-                let (bytes, response) = channel.call(&self.request(call, entries, timeout))?;
+                let (bytes, response) =
+                    channel.call(&self.request(call, entries, &endpoint.provider, timeout))?;
                 call.encoded(bytes, timings);
                 let response = response.await?;
                 let bytes = match &response.body {
@@ -475,6 +481,7 @@ impl Inner {
         &'a self,
         call: &'a Outgoing<'a>,
         entries: &'a Entries,
+        provider: &'a Provider,
         timeout: Duration,
     ) -> Request<'a> {
         Request {
@@ -482,6 +489,7 @@ impl Inner {
             call: &call.call,
             entries: attachments::Entries(entries),
             timeout,
+            provider,
         }
     }
 
@@ -516,8 +524,8 @@ impl Inner {
         entries: &Entries,
         timings: &mut PhaseTimings,
     ) -> Result<SocketAddr, Failure> {
-        let endpoint = self.select(call, &[], timings)?;
-        let timeout = self.time_left(call.options, &endpoint.provider)?;
+        let endpoint = self.select(call, entries, &[], timings)?;
+        let timeout = self.time_left(call, &endpoint)?;
         let sent = match &endpoint.client {
             Transport::Bolt(client) => {
                 let peer = client.peer();
@@ -527,7 +535,8 @@ impl Inner {
                     .map_err(Failure::from)
             }
             Transport::Other(channel) => {
-                let queued = channel.call(&self.request(call, entries, timeout));
+                let queued =
+                    channel.call(&self.request(call, entries, &endpoint.provider, timeout));
                 queued.map(|(bytes, _response)| call.encoded(bytes, timings))
             }
         };
@@ -538,6 +547,7 @@ impl Inner {
     fn select(
         &self,
         call: &Outgoing<'_>,
+        entries: &Entries,
         tried: &[Arc<Endpoint>],
         timings: &mut PhaseTimings,
     ) -> Result<Arc<Endpoint>, Failure> {
@@ -547,9 +557,16 @@ impl Inner {
             target.is_none_or(|target| target == endpoint.provider.addr)
                 && (call.can_handle)(endpoint)
         };
+        let routed = RoutedCall {
+            method: call.info.method,
+            entries: attachments::Entries(entries),
+            arguments: call.call.hessian,
+        };
+        // A call that names its provider bypasses the registry's rules.
+        let described = (&call.info, call.options.target.is_none().then_some(&routed));
         let selected =
             self.selection
-                .select(&self.options, &call.info, &is_wanted, &call.key, tried);
+                .select(&self.options, described, &is_wanted, &call.key, tried);
         timings.end(|details| &mut details.selection);
         let route = if self.selection.is_discovered() {
             "REGISTRY"
@@ -564,12 +581,25 @@ impl Inner {
 
     /// Returns the timeout of one attempt, capped by the deadline of the request being handled.
     ///
-    /// The order of precedence is call, consumer, provider, default
+    /// The order of precedence is call, Dubbo's override rule, consumer, provider, default
     /// (sofastack/sofa-rpc:core/api/src/main/java/com/alipay/sofa/rpc/client/AbstractCluster.java,
     /// `resolveTimeout`).
-    fn time_left(&self, options: &CallOptions, provider: &Provider) -> Result<Duration, Failure> {
+    fn time_left(&self, call: &Outgoing<'_>, endpoint: &Endpoint) -> Result<Duration, Failure> {
+        let special = |prefix: &str| {
+            let provider = endpoint
+                .has_special_timeouts
+                .then_some(&endpoint.provider)?;
+            provider.method_timeout(prefix, call.info.method)
+        };
         let own = Some(self.options.timeout).filter(|timeout| *timeout != TIMEOUT_UNSET);
-        let timeout = options.timeout.or(own).or_else(|| provider.timeout());
+        let timeout = call
+            .options
+            .timeout
+            .or_else(|| special(OVERRIDE_PREFIX))
+            .or(own);
+        let timeout = timeout
+            .or_else(|| special(""))
+            .or_else(|| endpoint.provider.timeout());
         let timeout = timeout.unwrap_or(TIMEOUT_DEFAULT);
         let Some(left) = caller_waits() else {
             return Ok(timeout);

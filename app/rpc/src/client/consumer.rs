@@ -11,9 +11,10 @@ use super::cluster::Inner;
 use super::discovery::direct;
 use super::tolerance::ToleranceRule;
 use super::{
-    Balancer, ClientFilter, ClientMethod, Discovery, ResponseBaggage, Router, StaticDiscovery,
+    Balancer, ClientFilter, ClientMethod, Discovery, OVERRIDE_PREFIX, Provider, ResponseBaggage,
+    Router, StaticDiscovery,
 };
-use crate::{RpcError, SetupError};
+use crate::{Binding, RpcError, SetupError};
 
 /// Policy for handling a failed call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -182,14 +183,7 @@ impl Consumer {
         options: ConsumerOptions,
     ) -> Result<Self, SetupError> {
         let service = unique_name(interface, &options.version, &options.unique_id);
-        let providers = discovery.subscribe(&service);
-        let first_list_timeout = discovery.first_list_timeout();
-        let inner = Arc::new(Inner::new(
-            service.clone(),
-            providers,
-            first_list_timeout,
-            options,
-        )?);
+        let inner = Arc::new(Inner::new(service.clone(), discovery, options)?);
         let mut all = CONSUMERS.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|(_, inner)| inner.strong_count() > 0);
         all.push((service, Arc::downgrade(&inner)));
@@ -201,6 +195,35 @@ impl Consumer {
         let all = CONSUMERS.lock().unwrap_or_else(PoisonError::into_inner);
         let living = all.iter().filter(|(_, inner)| inner.strong_count() > 0);
         living.map(|(service, _)| service.clone()).collect()
+    }
+
+    /// Returns the bindings over which this process's consumers reach the providers of a service.
+    pub fn bindings_of(service: &str) -> BTreeSet<Binding> {
+        let all = CONSUMERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let consumers = all.iter().filter(|(name, _)| name == service);
+        let lists = consumers.filter_map(|(_, inner)| Some(inner.upgrade()?.selection.providers()));
+        lists
+            .flat_map(|list| Vec::from_iter(list.iter().map(Provider::binding)))
+            .collect()
+    }
+
+    /// Returns the longest timeout that a provider or an override rule sets for a method. Waits for
+    /// the first provider list.
+    pub async fn published_timeout(&self, method: &str) -> Option<Duration> {
+        self.inner.attempts().await.ok()?;
+
+        let timeout_of = |provider: &Provider| {
+            let prefixes = [OVERRIDE_PREFIX, ""];
+            prefixes
+                .iter()
+                .find_map(|prefix| provider.method_timeout(prefix, method))
+        };
+        self.inner
+            .selection
+            .providers()
+            .iter()
+            .filter_map(timeout_of)
+            .max()
     }
 
     /// Returns the unique name of the service.

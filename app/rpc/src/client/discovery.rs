@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::Provider;
+use super::{Provider, Routing};
 use crate::SetupError;
 
 /// A source of provider lists for consumers. Registry clients implement this trait.
@@ -18,6 +18,12 @@ pub trait Discovery: Send + Sync + 'static {
     ///
     /// Returns `None` if the receiver from [`subscribe`](Self::subscribe) already holds the list.
     fn first_list_timeout(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Returns the routing rules of a service that has a subscriber.
+    #[doc(hidden)]
+    fn routing(&self, _service: &str) -> Option<Routing> {
         None
     }
 }

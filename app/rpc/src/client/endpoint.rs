@@ -14,6 +14,8 @@ pub(super) struct Endpoint {
     pub(super) provider: Provider,
     pub(super) client: Transport,
     pub(super) health: Health,
+    /// Whether the provider has a timeout for a method or from a rule. Most have neither.
+    pub(super) has_special_timeouts: bool,
 }
 
 /// The connections to a provider.
@@ -63,6 +65,10 @@ impl Endpoint {
             busy_at_ms: AtomicU64::new(0),
         };
         Self {
+            has_special_timeouts: provider
+                .attributes
+                .keys()
+                .any(|key| key.ends_with(".timeout")),
             provider,
             client,
             health,

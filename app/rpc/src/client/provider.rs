@@ -26,6 +26,10 @@ pub struct Provider {
 const WEIGHT_DEFAULT: u32 = 100;
 /// The attribute that holds the scheme of a binding other than Bolt.
 const PROTOCOL: &str = "protocol";
+/// The attribute and the attachment with the secret that a Dubbo provider requires.
+pub(crate) const TOKEN: &str = "token";
+/// The prefix of a timeout attribute that takes precedence over the consumer's own timeout.
+pub(crate) const OVERRIDE_PREFIX: &str = "override.";
 
 impl Provider {
     /// Creates a provider with the default weight.
@@ -131,16 +135,65 @@ impl Provider {
     /// Returns the call timeout that the provider published, if any. Java providers publish 0 if
     /// none is configured.
     pub fn timeout(&self) -> Option<Duration> {
-        let timeout_ms = self.attributes.get("timeout")?.parse().ok()?;
-        (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms))
+        self.duration("timeout")
+    }
+
+    /// Returns the timeout for a method, among the attributes whose names start with `prefix`.
+    pub(crate) fn method_timeout(&self, prefix: &str, method: &str) -> Option<Duration> {
+        let of_method = self.duration(&format!("{prefix}{method}.timeout"));
+        of_method.or_else(|| self.duration(&format!("{prefix}timeout")))
+    }
+
+    fn duration(&self, key: &str) -> Option<Duration> {
+        let milliseconds = self.attributes.get(key)?.parse().ok()?;
+        (milliseconds > 0).then(|| Duration::from_millis(milliseconds))
+    }
+
+    pub(crate) fn token(&self) -> Option<&str> {
+        self.attributes.get(TOKEN).map(String::as_str)
+    }
+
+    /// Returns whether a Dubbo provider asks for fastjson2. A Rust provider names Hessian as its
+    /// `serialization`, whatever it prefers for Java consumers.
+    pub(crate) fn prefers_fastjson2(&self) -> bool {
+        let names = self.attributes.get("serialization");
+        let names = names.or(self.attributes.get("prefer.serialization"));
+        names.is_some_and(|names| names.starts_with("fastjson2"))
+    }
+
+    /// Returns the start of a Dubbo provider and the length of its warm-up
+    /// (`apache/dubbo:dubbo-cluster/.../loadbalance/AbstractLoadBalance.java`).
+    pub(crate) fn dubbo_warmup(&self) -> Option<(SystemTime, Duration)> {
+        const WARMUP_DEFAULT: Duration = Duration::from_secs(600);
+
+        let start = self
+            .duration("timestamp")
+            .filter(|_| self.binding() != Binding::Bolt)?;
+        let length = if self.attributes.contains_key("warmup") {
+            self.duration("warmup")?
+        } else {
+            WARMUP_DEFAULT
+        };
+        Some((SystemTime::UNIX_EPOCH.checked_add(start)?, length))
     }
 
     /// Returns the weight at time `now`, taking warm-up into account.
     pub fn weight_at(&self, now: SystemTime) -> u32 {
-        match self.warmup_until {
-            Some(until) if now < until => self.warmup_weight,
-            _ => self.weight,
+        if self.warmup_until.is_none_or(|until| now >= until) {
+            return self.weight;
         }
+        let Some((start, length)) = self.dubbo_warmup() else {
+            return self.warmup_weight;
+        };
+
+        // Dubbo's weight grows evenly from 1.
+        let share = now
+            .duration_since(start)
+            .unwrap_or_default()
+            .div_duration_f64(length);
+        ((f64::from(self.weight) * share) as u32)
+            .max(1)
+            .min(self.weight)
     }
 }
 

@@ -174,12 +174,12 @@ impl<T, E> Decoders<T, E> {
     pub(super) fn body(&self, body: Body) -> Result<MethodReply<T, E>, Failure> {
         let unreadable = |error: diwan_hessian::Error| Failure::unreadable(&error);
         match body {
-            Body::Value(dialect, bytes) => {
-                let value = (self.value)(&mut Decoder::with(&bytes, Some(dialect), self.limits));
+            Body::Value(form, bytes) => {
+                let value = (self.value)(&mut form.decoder(&bytes, self.limits));
                 value.map(MethodReply::Value).map_err(unreadable)
             }
-            Body::Exception(dialect, bytes) => {
-                let open = || Decoder::with(&bytes, Some(dialect), self.limits);
+            Body::Exception(form, bytes) => {
+                let open = || form.decoder(&bytes, self.limits);
                 let declared = (self.exception)(&mut open()).map(MethodReply::Exception);
                 declared
                     .or_else(|_| undeclared(&mut open()))

@@ -12,7 +12,7 @@ use super::block_on::on_worker;
 use super::consumer::ConsumerOptions;
 use super::endpoint::{Endpoint, connect};
 use super::response::Failure;
-use super::{CallInfo, Provider};
+use super::{CallInfo, Discovery, Provider, RoutedCall, Routing};
 use crate::{ErrorKind, SetupError};
 
 /// A consumer's providers, with their connection and load balancing state.
@@ -21,6 +21,7 @@ pub(super) struct Selection {
     /// If set, the provider list is unknown until its first change, and calls wait up to this long
     /// for it.
     first_list_timeout: Option<Duration>,
+    routing: Option<Routing>,
     known: RwLock<KnownEndpoints>,
     balance: Balance,
     sticky: Mutex<Weak<Endpoint>>,
@@ -40,16 +41,17 @@ type Endpoints = Arc<[Arc<Endpoint>]>;
 
 impl Selection {
     pub(super) fn new(
-        providers: watch::Receiver<Arc<[Provider]>>,
-        first_list_timeout: Option<Duration>,
+        service: &str,
+        discovery: &dyn Discovery,
         options: &ConsumerOptions,
     ) -> Result<Self, SetupError> {
         let window_ms = options
             .tolerance
             .map_or(0, |rule| rule.window.as_millis() as u64);
         let selection = Self {
-            providers,
-            first_list_timeout,
+            providers: discovery.subscribe(service),
+            first_list_timeout: discovery.first_list_timeout(),
+            routing: discovery.routing(service),
             known: RwLock::default(),
             balance: Balance::default(),
             sticky: Mutex::default(),
@@ -64,6 +66,10 @@ impl Selection {
     /// Returns true if the providers come from a registry instead of a static list.
     pub(super) fn is_discovered(&self) -> bool {
         self.first_list_timeout.is_some()
+    }
+
+    pub(super) fn providers(&self) -> Arc<[Provider]> {
+        self.providers.borrow().clone()
     }
 
     /// Returns the timeout for the first provider list, or `None` if the list has arrived.
@@ -92,7 +98,7 @@ impl Selection {
     pub(super) fn select(
         &self,
         options: &ConsumerOptions,
-        info: &CallInfo<'_>,
+        (info, call): (&CallInfo<'_>, Option<&RoutedCall<'_>>),
         is_wanted: &dyn Fn(&Endpoint) -> bool,
         key: &str,
         tried: &[Arc<Endpoint>],
@@ -111,7 +117,17 @@ impl Selection {
                     .iter()
                     .all(|router| router.allows(info, &endpoint.provider))
         };
-        let routed: Vec<Arc<Endpoint>> = endpoints.iter().filter(allowed).cloned().collect();
+        let routed: Vec<Arc<Endpoint>> = match self.routing.as_ref().zip(call) {
+            None => endpoints.iter().filter(allowed).cloned().collect(),
+            Some((routing, call)) => {
+                let providers = endpoints.iter().map(|endpoint| &endpoint.provider);
+                let mut candidates = providers.enumerate().collect();
+                routing.0.route(call, &mut candidates);
+
+                let remaining = candidates.into_iter().map(|(index, _)| &endpoints[index]);
+                remaining.filter(allowed).cloned().collect()
+            }
+        };
         if routed.is_empty() {
             return Err(none("the routing rules exclude every provider"));
         }

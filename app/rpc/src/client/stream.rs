@@ -99,8 +99,13 @@ impl Consumer {
         let opened = async {
             let mut attempts = inner.attempts().await?;
             loop {
-                let endpoint = inner.next_provider(&call, &mut attempts, timings)?;
-                let request = inner.request(&call, entries, timeout.unwrap_or_default());
+                let endpoint = inner.next_provider(&call, entries, &mut attempts, timings)?;
+                let request = inner.request(
+                    &call,
+                    entries,
+                    &endpoint.provider,
+                    timeout.unwrap_or_default(),
+                );
                 let outcome = match triple(&endpoint) {
                     Some(channel) => {
                         channel

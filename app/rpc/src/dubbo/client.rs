@@ -8,18 +8,19 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use diwan_dubbo::{
-    Frame, HESSIAN2, Kind, RequestHead, ResultKind, Status, descriptor, read_result, set_id,
-    write_heartbeat, write_invocation,
+    Frame, Kind, RequestHead, ResultKind, Status, descriptor, read_result, set_id, write_heartbeat,
+    write_invocation,
 };
-use diwan_hessian::{Decoder, Dialect, Limits};
+use diwan_hessian::{Encoder, Limits};
 use diwan_net::bolt::{CallError, ClientOptions, PeerState};
 use diwan_net::{CloseReason, Connection, Received, Session, Socket};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::fastjson2::{convert_frame, hessian_body};
 use super::{APPLICATION, receive_frames};
 use crate::client::{
-    Body, CallFuture, Channel, Failure, Job, Jobs, Link, Pending, Request, Response, Serving,
+    Body, CallFuture, Channel, Failure, Job, Jobs, Link, Pending, Request, Response, Serving, TOKEN,
 };
 use crate::{ErrorKind, NO_VERSION, SetupError};
 
@@ -78,6 +79,7 @@ impl Channel for DubboChannel {
             ("timeout", Some(&timeout_ms)),
             (APPLICATION, request.entries.application()),
         ];
+        let token = request.provider.token().map(|token| (TOKEN, token));
         // Baggage must not be able to redirect the call.
         let attachments = (request.entries.attachments())
             .filter(|(key, _)| own.iter().all(|(own, _)| own != key))
@@ -85,8 +87,17 @@ impl Channel for DubboChannel {
                 own.iter()
                     .filter_map(|(key, value)| Some((*key, value.filter(|it| !it.is_empty())?))),
             )
+            .chain(token)
             .chain(trace.map(|(key, value)| (*key, value.as_str())));
         let types = descriptor(call.signatures.iter().map(|signature| &**signature));
+        let uses_fastjson2 = request.uses_fastjson2();
+        let encode = |encoder: &mut Encoder<'_>| {
+            if uses_fastjson2 {
+                encoder.mark_exact_types();
+            }
+            encode(encoder);
+        };
+
         let mut frame = Vec::new();
         write_invocation(
             &mut frame,
@@ -96,6 +107,10 @@ impl Channel for DubboChannel {
             encode,
             attachments,
         );
+        if uses_fastjson2 {
+            frame = convert_frame(&frame).map_err(|error| Failure::unsendable(&error))?;
+        }
+
         let bytes = frame.len();
         self.0.send(Queued(frame, pending));
         Ok((bytes, response))
@@ -244,30 +259,28 @@ impl Session for ClientSession {
 }
 
 fn response(frame: &Frame<'_>, status: u8) -> Result<Response, Failure> {
-    let serialization = frame.head.serialization;
+    let converted = hessian_body(frame, Limits::default());
     if status != Status::Ok as u8 {
-        let message = Decoder::with(frame.body, Some(Dialect::Final), Limits::default()).str();
-        let message = message.ok().flatten().filter(|_| serialization == HESSIAN2);
+        let message: Option<String> = converted
+            .ok()
+            .and_then(|(form, body)| form.decoder(&body, Limits::default()).get().ok());
         return Err(failure(status, &message.unwrap_or_default()));
     }
-    if serialization != HESSIAN2 {
-        return Err(Failure::unreadable(&format!(
-            "unsupported serialization {serialization}"
-        )));
-    }
+
+    let (form, body) = converted.map_err(|problem| Failure::unreadable(&problem))?;
     // The consumer's own limits apply when the value is decoded. Skipping it does not recurse.
     let limits = Limits {
         depth_max: 1 << 16,
         elements_max: u32::MAX,
     };
     let mut entries = Vec::new();
-    let result = read_result(frame.body, limits, |key, value| {
+    let result = read_result(&body, limits, |key, value| {
         entries.push((key.into(), value.into()))
     });
     let result = result.map_err(|error| Failure::unreadable(&error))?;
     let body = match result.kind {
-        ResultKind::Value => Body::Value(Dialect::Final, result.value.to_vec()),
-        ResultKind::Exception => Body::Exception(Dialect::Final, result.value.to_vec()),
+        ResultKind::Value => Body::Value(form, result.value.to_vec()),
+        ResultKind::Exception => Body::Exception(form, result.value.to_vec()),
     };
     Ok(Response { body, entries })
 }

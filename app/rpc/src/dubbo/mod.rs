@@ -1,6 +1,7 @@
-//! The Dubbo2 binding, with Hessian 2 as its serialization.
+//! The Dubbo2 binding, with Hessian 2 or fastjson2 as its serialization.
 
 mod client;
+mod fastjson2;
 mod server;
 
 use diwan_dubbo::{Decoded, Frame, Kind, RefusedFrame, Status, decode, write_event};

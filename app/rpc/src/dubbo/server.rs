@@ -8,16 +8,17 @@ use std::time::Duration;
 
 use diwan_bolt::write_entry;
 use diwan_dubbo::{
-    Frame, HESSIAN2, Head, Kind, MAGIC, ResultKind, Status, write_error, write_readonly,
+    FASTJSON2, Frame, Head, Kind, MAGIC, ResultKind, Status, write_error, write_readonly,
     write_result,
 };
-use diwan_hessian::{Dialect, Encode};
+use diwan_hessian::{Encode, Encoder};
 use diwan_net::{
     CloseReason, Connection, Protocol, ProtocolWorker, Received, Recognition, Session, Stats,
 };
 use diwan_sofarpc::names::{APP, codec};
 use tokio::time::Instant;
 
+use super::fastjson2::{convert_frame, hessian_body};
 use super::{APPLICATION, receive_frames};
 use crate::Context;
 use crate::attachments::plain_response_key;
@@ -82,30 +83,29 @@ impl ServerSession {
             reply.reject(Rejection::Busy, "too many requests are in flight");
             return;
         }
-        if frame.head.serialization != HESSIAN2 {
-            let id = frame.head.serialization;
-            let message =
-                format!("unsupported serialization {id}: set prefer-serialization to hessian2");
-            reply.reject(Rejection::BadRequest, &message);
-            return;
-        }
+        let (form, body) = match hessian_body(&frame, self.dispatcher.limits) {
+            Ok(converted) => converted,
+            Err(problem) => {
+                reply.reject(Rejection::BadRequest, &problem);
+                return;
+            }
+        };
         let (header, mut group, mut timeout_ms) =
             (&mut self.header, Cow::Borrowed(""), None::<u64>);
         header.clear();
-        let read =
-            diwan_dubbo::Invocation::read(frame.body, self.dispatcher.limits, |key, value| {
-                write_entry(header, &key, &value);
-                match &*key {
-                    "group" => group = value,
-                    APPLICATION => write_entry(header, APP, &value),
-                    // `_TO` is the remaining time if the caller propagates its deadline.
-                    "timeout" | "_TO" => {
-                        let this = value.parse().ok().filter(|ms| *ms > 0);
-                        timeout_ms = timeout_ms.into_iter().chain(this).min();
-                    }
-                    _ => {}
+        let read = diwan_dubbo::Invocation::read(&body, self.dispatcher.limits, |key, value| {
+            write_entry(header, &key, &value);
+            match &*key {
+                "group" => group = value,
+                APPLICATION => write_entry(header, APP, &value),
+                // `_TO` is the remaining time if the caller propagates its deadline.
+                "timeout" | "_TO" => {
+                    let this = value.parse().ok().filter(|ms| *ms > 0);
+                    timeout_ms = timeout_ms.into_iter().chain(this).min();
                 }
-            });
+                _ => {}
+            }
+        });
         let request = match read {
             Ok(request) => request,
             Err(error) => {
@@ -125,7 +125,7 @@ impl ServerSession {
             method: &request.head.method,
             count: request.count,
             arguments: request.arguments,
-            dialect: Dialect::Final,
+            form,
         };
         let is_exact = |method: &MethodEntry| method.jvm_descriptor == request.descriptor;
         self.dispatcher.invoke(&call, is_exact, reply, context);
@@ -232,8 +232,19 @@ impl Reply {
             .iter()
             .map(|(key, value)| (plain_response_key(key), value.as_str()));
         let (id, attachments): (_, Vec<_>) = (self.head.id, attachments.collect());
-        Ok(self
-            .send(|out| write_result(out, id, kind, |encoder| value.encode(encoder), &attachments)))
+        if self.head.serialization != FASTJSON2 {
+            let encode = |encoder: &mut Encoder<'_>| value.encode(encoder);
+            return Ok(self.send(|out| write_result(out, id, kind, encode, &attachments)));
+        }
+
+        let mut hessian = Vec::new();
+        let encode = |encoder: &mut Encoder<'_>| {
+            encoder.mark_exact_types();
+            value.encode(encoder);
+        };
+        write_result(&mut hessian, id, kind, encode, &attachments);
+        let frame = convert_frame(&hessian).map_err(|error| error.to_string())?;
+        Ok(self.send(|out| out.extend_from_slice(&frame)))
     }
 }
 

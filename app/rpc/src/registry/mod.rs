@@ -26,7 +26,7 @@ mod zookeeper;
 pub use announcement::{Announcement, Warmup};
 pub use client::{Publication, RegistryClient, RegistryOptions, Servers};
 #[cfg(feature = "dubbo")]
-pub use dubbo::{DubboOptions, DubboRegistry, Levels};
+pub use dubbo::{DubboOptions, DubboRegistry, DubboSettings, Levels};
 pub use event::{RegistryEvent, RegistryEvents, RegistryStats};
 pub use state::GuardRule;
 pub use zookeeper::ZooKeeper;

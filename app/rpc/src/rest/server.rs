@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use diwan_hessian::{Dialect, Encode};
+use diwan_hessian::Encode;
 use diwan_java::{parse_exact_json, parse_plain_json, to_plain_json};
 use diwan_net::{
     CloseReason, Connection, HandOver, Instruction, Protocol, ProtocolWorker, Recognition, Serving,
@@ -30,6 +30,7 @@ use super::plain::{to_hessian, to_json};
 use super::route::Route;
 use super::{GROUP, JSON, TIMEOUT, VERSION};
 use crate::binding::ServiceKey;
+use crate::form::Form;
 use crate::headers::{self, text};
 use crate::server::{
     Dispatcher, Dispatchers, Entry, Finish, InFlight, MethodEntry, Payload, Rejection, Respond,
@@ -332,8 +333,8 @@ impl Router {
         match to_hessian(arguments.iter().zip(types)) {
             Ok(bytes) => self.dispatcher.dispatch_hessian(
                 &target,
-                (&bytes, Dialect::Final),
-                true,
+                &bytes,
+                Form::Plain,
                 Finish::new(reply, context),
             ),
             Err(problem) => reply.fail(Rejection::BadRequest, StatusCode::BAD_REQUEST, &problem),

@@ -27,6 +27,7 @@ pub(crate) trait Registrar: Discovery {
     fn list(
         &self,
         service: &str,
+        has_fastjson2: bool,
         announcement: &Announcement,
         addr: SocketAddr,
     ) -> Result<Box<dyn Listed>, SetupError>;
@@ -45,6 +46,7 @@ impl Registrar for RegistryClient {
     fn list(
         &self,
         service: &str,
+        _: bool,
         announcement: &Announcement,
         addr: SocketAddr,
     ) -> Result<Box<dyn Listed>, SetupError> {
@@ -64,6 +66,8 @@ impl Listed for Publication {
 
 pub(super) struct Announcer {
     registries: Vec<(Arc<dyn Registrar>, Announcement)>,
+    /// The names of the services that accept fastjson2.
+    with_fastjson2: BTreeSet<String>,
     addr: SocketAddr,
     /// `None` once the server is stopping, so that services which become ready later are not
     /// published.
@@ -85,13 +89,19 @@ struct Published {
 impl Announcer {
     pub(super) fn new(
         registries: Vec<(Arc<dyn Registrar>, Announcement)>,
+        with_fastjson2: BTreeSet<String>,
         addr: SocketAddr,
     ) -> Self {
         Self {
             registries,
+            with_fastjson2,
             addr,
             published: Mutex::new(Some(Published::default())),
         }
+    }
+
+    pub(super) fn has_registry(&self) -> bool {
+        !self.registries.is_empty()
     }
 
     /// Publishes a service that is ready.
@@ -123,7 +133,8 @@ impl Announcer {
     fn publish(&self, listing: &Listing, published: &mut Published) -> Result<(), SetupError> {
         if let Entry::Vacant(entry) = published.publications.entry(listing.clone()) {
             let (registry, announcement) = &self.registries[listing.1];
-            entry.insert(registry.list(&listing.0, announcement, self.addr)?);
+            let has_fastjson2 = self.with_fastjson2.contains(&listing.0);
+            entry.insert(registry.list(&listing.0, has_fastjson2, announcement, self.addr)?);
         }
         Ok(())
     }

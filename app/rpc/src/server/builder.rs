@@ -168,6 +168,11 @@ impl ServerBuilder {
             })
             .collect();
 
+        let with_fastjson2 = published
+            .iter()
+            .filter(|(.., it)| it.service.has_fastjson2());
+        let with_fastjson2 = with_fastjson2.map(|(name, ..)| name.clone()).collect();
+
         let filters: Arc<[Arc<dyn ServerFilter>]> = self.filters.into();
         let blocking = BlockingPool::new(self.blocking_threads_max);
         let (limits, session) = (self.hessian, self.session);
@@ -175,6 +180,7 @@ impl ServerBuilder {
             let services = published.iter().map(|(name, ready, published)| Entry {
                 name: name.clone(),
                 ready: ready.clone(),
+                has_fastjson2: published.service.has_fastjson2(),
                 methods: methods(name, published),
             });
             Rc::new(Dispatcher {
@@ -212,7 +218,11 @@ impl ServerBuilder {
                 error,
             })?;
         let services = gates.iter().map(|gate| gate.name.clone()).collect();
-        let announcer = Arc::new(Announcer::new(self.registries, net.local_addr()));
+        let announcer = Arc::new(Announcer::new(
+            self.registries,
+            with_fastjson2,
+            net.local_addr(),
+        ));
         for gate in gates.iter().filter(|gate| gate.checks.is_empty()) {
             announcer.announce(&gate.name)?;
         }
@@ -220,6 +230,7 @@ impl ServerBuilder {
         Ok(Server {
             net,
             services,
+            bindings: self.bindings.into_iter().collect(),
             ready,
             announcer,
         })
@@ -257,6 +268,7 @@ fn methods(name: &str, published: &Published) -> Vec<MethodEntry> {
 pub struct Server {
     net: NetServer,
     services: Vec<String>,
+    bindings: Vec<Binding>,
     ready: watch::Receiver<bool>,
     announcer: Arc<Announcer>,
 }
@@ -286,6 +298,16 @@ impl Server {
     /// Returns the unique names of the server's services.
     pub fn services(&self) -> &[String] {
         &self.services
+    }
+
+    /// Returns the bindings over which the services can be called.
+    pub fn bindings(&self) -> &[Binding] {
+        &self.bindings
+    }
+
+    /// Returns whether the server publishes its services in a registry.
+    pub fn has_registry(&self) -> bool {
+        self.announcer.has_registry()
     }
 
     /// Returns the server's connection counters.

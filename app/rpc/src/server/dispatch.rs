@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use diwan_hessian::{Decoder, Dialect, Limits};
+use diwan_hessian::Limits;
 
 use super::blocking::BlockingPool;
 use super::callers::Callers;
@@ -18,12 +18,14 @@ use super::{
 };
 use crate::binding::ServiceKey;
 use crate::codec::MethodInfo;
+use crate::form::Form;
 use crate::guard::{self, message, read_arguments};
 
 /// A published service on one worker.
 pub(crate) struct Entry {
     pub(crate) name: String,
     pub(crate) ready: Arc<AtomicBool>,
+    pub(crate) has_fastjson2: bool,
     pub(crate) methods: Vec<MethodEntry>,
 }
 
@@ -162,21 +164,16 @@ impl Dispatcher {
         });
     }
 
-    /// Runs a request whose arguments are consecutive Hessian values. They may lack their Java
-    /// classes if `are_plain` is set.
+    /// Runs a request whose arguments are consecutive Hessian values.
     pub(crate) fn dispatch_hessian(
         &self,
         target: &Target<'_>,
-        (arguments, dialect): (&[u8], Dialect),
-        are_plain: bool,
+        arguments: &[u8],
+        form: Form,
         finish: Finish,
     ) {
-        let open = || Decoder::with(arguments, Some(dialect), self.limits);
+        let open = || form.decoder(arguments, self.limits);
         let mut decoder = open();
-        if are_plain {
-            #[cfg(any(feature = "dubbo", feature = "triple", feature = "rest"))]
-            decoder.convert_text_with(diwan_java::convert_text);
-        }
         let count = target
             .found
             .map_or(0, |(method, _)| method.descriptor.signatures.len());

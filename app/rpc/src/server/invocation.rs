@@ -14,6 +14,7 @@ use diwan_net::Connection;
 use super::{Dispatcher, Entry, Finish, MethodEntry, Payload, Rejection, Respond, Sent, Target};
 use crate::Context;
 use crate::binding::ServiceKey;
+use crate::form::Form;
 
 /// A request whose arguments are consecutive Hessian values.
 pub(crate) struct Invocation<'a> {
@@ -21,7 +22,7 @@ pub(crate) struct Invocation<'a> {
     pub(crate) method: &'a str,
     pub(crate) count: usize,
     pub(crate) arguments: &'a [u8],
-    pub(crate) dialect: Dialect,
+    pub(crate) form: Form,
 }
 
 impl Dispatcher {
@@ -34,8 +35,12 @@ impl Dispatcher {
         context: Arc<Context>,
     ) {
         let entry = self.find_by_key(call.service);
-        let open = || Decoder::with(call.arguments, Some(call.dialect), self.limits);
+        let open = || call.form.decoder(call.arguments, self.limits);
         let problem = match (entry, call.method, call.count) {
+            (Some(entry), ..) if call.form == Form::Fastjson2 && !entry.has_fastjson2 => Some(
+                "this service lacks the codec fastjson2: set prefer-serialization to hessian2"
+                    .into(),
+            ),
             (Some(_), "$echo", 1) => match open().value() {
                 Ok(value) => reply.value(Payload::Hessian(&value), &[]).err(),
                 Err(error) => Some(error.to_string()),
@@ -50,8 +55,12 @@ impl Dispatcher {
                         } else {
                             Finish::new(Generalizing(reply), context)
                         };
-                        let arguments = (&generic.arguments[..], Dialect::Final);
-                        return self.dispatch_hessian(&target, arguments, true, finish);
+                        return self.dispatch_hessian(
+                            &target,
+                            &generic.arguments,
+                            Form::Plain,
+                            finish,
+                        );
                     }
                     Err(problem) => Some(format!("invalid generic call: {problem}")),
                 }
@@ -60,13 +69,8 @@ impl Dispatcher {
                 let found =
                     entry.and_then(|entry| entry.find_method(call.method, call.count, is_exact));
                 let target = Target::new(call.service, entry, call.method, found);
-                let arguments = (call.arguments, call.dialect);
-                return self.dispatch_hessian(
-                    &target,
-                    arguments,
-                    false,
-                    Finish::new(reply, context),
-                );
+                let finish = Finish::new(reply, context);
+                return self.dispatch_hessian(&target, call.arguments, call.form, finish);
             }
         };
         if let Some(problem) = problem {

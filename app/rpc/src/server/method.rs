@@ -214,7 +214,7 @@ fn poll<Fut: Future>(slot: &mut Slot<Fut>, cx: &mut TaskContext<'_>) -> Poll<Opt
     outcome.unwrap_or(Poll::Ready(None))
 }
 
-impl<A, T, E: Display, F, Fut> Method<A, T, E, F, Fut> {
+impl<A, T, E: Display + 'static, F, Fut> Method<A, T, E, F, Fut> {
     /// Decodes the arguments and passes them to `run`.
     fn read(&self, arguments: Arguments<'_, '_>, run: impl FnOnce(A)) -> Result<(), String> {
         match arguments {
@@ -270,6 +270,11 @@ impl<A, T, E: Display, F, Fut> Method<A, T, E, F, Fut> {
                 _ => finish.reject(Rejection::Unencodable, &unsupported(codec)),
             },
             Ok(Err(exception)) => {
+                #[cfg(feature = "triple")]
+                if let Some(status) = crate::triple::status_of(exception) {
+                    finish.reply().set_status(status);
+                }
+
                 let encoded = hessian.map(|hessian| (hessian.encode_exception)(exception));
                 finish.exception(encoded, exception);
             }

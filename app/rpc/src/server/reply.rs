@@ -87,6 +87,10 @@ pub(crate) trait Respond {
     /// Sends an error, and returns its size in bytes if that is known.
     fn reject(&mut self, rejection: Rejection, message: &str) -> Option<usize>;
 
+    /// Sets the gRPC status with which the next exception is sent.
+    #[cfg(feature = "triple")]
+    fn set_status(&mut self, _: diwan_triple::Status) {}
+
     /// Takes over both directions of a streaming call. Only Triple has them.
     #[cfg(feature = "triple")]
     fn take_streams(&mut self) -> Option<crate::triple::ServerStreams> {

@@ -30,6 +30,10 @@ pub trait Service: Send + Sync + 'static {
     fn descriptor(&self) -> ServiceDescriptor;
     /// Creates the handlers for one worker thread, one for each method in the descriptor.
     fn worker(&self) -> Vec<Rc<dyn MethodWorker>>;
+    /// Returns whether the service accepts fastjson2 over Dubbo2 and Triple.
+    fn has_fastjson2(&self) -> bool {
+        false
+    }
 }
 
 /// A service together with its publication options.

@@ -12,24 +12,23 @@ use diwan_hessian::Throwable;
 use diwan_net::bolt::{CallError, ClientOptions, PeerState};
 use diwan_net::{Socket, Workers};
 use diwan_sofarpc::names::{METHOD_NAME, TARGET_SERVICE, codec};
-use diwan_triple::{Code, Status, format_timeout, names};
+use diwan_triple::{Code, Status, compress, format_timeout, names};
 use h2::client::ResponseFuture;
 use h2::{Reason, SendStream};
 use http::{HeaderMap, StatusCode};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 
 use super::encoding::{Variant, framed};
+use super::key_case;
+use super::status::exception_of;
 use super::transport::{
     Budget, CONNECTION_WINDOW_BYTES, Messages, ReadError, STREAM_WINDOW_BYTES, status_in, write,
 };
 use crate::client::{
     Body, CallFuture, Channel, ClientMethod, Failure, Job, Jobs, Link, Pending, Provider, Request,
-    Response, Serving, shared_workers,
+    Response, Serving, TOKEN, shared_workers,
 };
 use crate::{ErrorKind, NoException, SetupError, Streaming, headers};
-
-/// The class of an exception of which only a gRPC status was transmitted.
-const STATUS_EXCEPTION: &str = "io.grpc.StatusRuntimeException";
 
 pub(crate) fn connect(
     provider: &Provider,
@@ -99,14 +98,16 @@ impl TripleChannel {
         let fields = head.headers_mut();
         // Baggage must not be able to redirect the call.
         let is_reserved = |key: &str| {
-            ["grpc-", "tri-service-", "sofa_head_"]
+            ["grpc-", "tri-service-", "sofa_head_", names::HEADER_CONVERT]
                 .iter()
                 .any(|start| key.to_ascii_lowercase().starts_with(start))
         };
-        headers::extend(
-            fields,
-            entries.attachments().filter(|(key, _)| !is_reserved(key)),
-        );
+        let attachments = || entries.attachments().filter(|(key, _)| !is_reserved(key));
+        headers::extend(fields, attachments());
+        if self.variant == Variant::Dubbo {
+            key_case::record(fields, attachments().map(|(key, _)| key));
+        }
+
         let application = entries.application().unwrap_or_default();
         headers::extend(
             fields,
@@ -122,9 +123,14 @@ impl TripleChannel {
         let mut own = vec![
             (names::TIMEOUT, &*timeout),
             (names::APPLICATION, application),
+            (
+                names::ENCODING,
+                if uses_gzip(request) { names::GZIP } else { "" },
+            ),
+            (TOKEN, request.provider.token().unwrap_or_default()),
         ];
         match self.variant {
-            Variant::Dubbo => own.extend([
+            Variant::Dubbo | Variant::Fastjson2 => own.extend([
                 (names::VERSION, service.version.unwrap_or_default()),
                 (names::GROUP, service.group),
             ]),
@@ -141,10 +147,15 @@ impl TripleChannel {
         Ok(head)
     }
 
-    fn reader(&self, is_protobuf: bool, is_stream: bool) -> Reader {
+    fn reader(&self, request: &Request<'_>, is_protobuf: bool, is_stream: bool) -> Reader {
+        let variant = if request.uses_fastjson2() {
+            Variant::Fastjson2
+        } else {
+            self.variant
+        };
         Reader {
             addr: self.link.addr,
-            wrapper: (!is_protobuf).then_some(self.variant),
+            wrapper: (!is_protobuf).then_some(variant),
             is_stream,
             message_bytes_max: self.message_bytes_max,
         }
@@ -168,7 +179,8 @@ impl TripleChannel {
             streams: streams
                 .await
                 .map_err(|_| Failure::closed(addr, &"the client has stopped"))??,
-            reader: self.reader(is_protobuf, true),
+            reader: self.reader(request, is_protobuf, true),
+            is_gzip: uses_gzip(request),
             timeout,
             workers: self.workers,
             permit,
@@ -184,15 +196,19 @@ impl Channel for TripleChannel {
     fn call(&self, request: &Request<'_>) -> Result<(usize, CallFuture), Failure> {
         let call = request.call;
         let protobuf = (call.content)(codec::PROTOBUF);
-        let reader = self.reader(protobuf.is_some(), false);
+        let reader = self.reader(request, protobuf.is_some(), false);
         let message = match protobuf {
             Some(message) => message.map(|message| framed(&message)),
-            None => (self
-                .variant
-                .wrap_arguments(call.signatures, call.required_hessian()?))
-            .map_err(|error| error.to_string()),
+            None => {
+                let variant = reader.wrapper.unwrap_or(self.variant);
+                variant.wrap_arguments(call.signatures, call.required_hessian()?)
+            }
         };
-        let message = message.map_err(|problem| Failure::unsendable(&problem))?;
+        let mut message = message.map_err(|problem| Failure::unsendable(&problem))?;
+        if uses_gzip(request) {
+            message = compress(&message);
+        }
+
         let (head, bytes) = (self.head(request, Some(request.timeout))?, message.len());
         let (pending, response) = Pending::new(self.link.addr, &self.link.permits, request)?;
         self.link
@@ -203,6 +219,12 @@ impl Channel for TripleChannel {
     fn as_triple(&self) -> Option<&TripleChannel> {
         Some(self)
     }
+}
+
+/// Returns whether the provider's URL asks for compression.
+fn uses_gzip(request: &Request<'_>) -> bool {
+    let compressor = request.provider.attributes.get("compressor");
+    compressor.is_some_and(|compressor| compressor == names::GZIP)
 }
 
 fn serve(socket: Socket, jobs: Rc<Jobs<Queued>>, options: &ClientOptions) -> Serving {
@@ -320,7 +342,7 @@ impl Reader {
         }
         let is_exception =
             headers::text(&fields, names::EXCEPTION_CODE).is_some_and(|code| code != "0");
-        let mut messages = Messages::new(body, Budget::new(self.message_bytes_max));
+        let mut messages = Messages::new(&fields, body, Budget::new(self.message_bytes_max));
         if self.is_stream {
             messages.body.read_ahead();
         }
@@ -353,14 +375,14 @@ impl Reader {
             Status { code: Code::OK, .. } => truncated.map_or(Ok(()), Err)?,
             status => deliver(Body::Thrown(Box::new(exception(status, &fields)?))).await?,
         }
-        Ok(headers::entries(&fields).collect())
+        Ok(key_case::restore(&fields).collect())
     }
 
     fn body(self, message: &[u8], is_exception: bool) -> Result<Body, Failure> {
         let Some(variant) = self.wrapper else {
             return Ok(Body::Content(codec::PROTOBUF, message.to_vec()));
         };
-        let value = variant
+        let (form, value) = variant
             .unwrap_result(message)
             .map_err(|problem| Failure::unreadable(&problem))?;
         let body = if is_exception {
@@ -368,7 +390,7 @@ impl Reader {
         } else {
             Body::Value
         };
-        Ok(body(variant.dialect(), value))
+        Ok(body(form, value))
     }
 
     fn failure(self, error: &h2::Error) -> Failure {
@@ -384,21 +406,21 @@ impl Reader {
 }
 
 /// Converts an error status to the method's exception, or to a failure of the call.
-fn exception(Status { code, message }: Status, fields: &HeaderMap) -> Result<Throwable, Failure> {
+fn exception(status: Status, fields: &HeaderMap) -> Result<Throwable, Failure> {
     if let Some(kind) = headers::marked_kind(fields) {
-        return Err(Failure::new(kind, message));
+        return Err(Failure::new(kind, status.message));
     }
-    let described = format!("gRPC status {}: {message}", code.0);
-    let kind = match code {
-        Code::UNKNOWN => return Ok(Throwable::new(STATUS_EXCEPTION, message)),
+
+    let kind = match status.code {
+        _ if headers::is_marked_exception(fields) => return Ok(exception_of(&status)),
         Code::UNIMPLEMENTED => ErrorKind::NotFound,
         Code::DEADLINE_EXCEEDED => ErrorKind::Timeout,
         Code::CANCELLED | Code::INTERNAL | Code::UNAVAILABLE | Code::RESOURCE_EXHAUSTED => {
             ErrorKind::Server
         }
-        _ => return Ok(Throwable::new(STATUS_EXCEPTION, described)),
+        _ => return Ok(exception_of(&status)),
     };
-    Err(Failure::new(kind, described))
+    Err(Failure::new(kind, status.to_string()))
 }
 
 /// The response messages of a streaming call. Dropping the receiver cancels the call.
@@ -408,6 +430,7 @@ pub(crate) type Responses = mpsc::Receiver<Result<Body, Failure>>;
 pub(crate) struct Opened {
     streams: Streams,
     reader: Reader,
+    is_gzip: bool,
     timeout: Option<Duration>,
     workers: &'static Workers,
     permit: OwnedSemaphorePermit,
@@ -435,11 +458,16 @@ impl Opened {
         let messages = requests.map(move |request| match (protobuf, wrapper.zip(hessian)) {
             (Some(encode), _) => encode(&request).map(|message| framed(&message)),
             (_, Some((variant, encode))) => {
-                let wrapped = variant.wrap_arguments(&types, &|encoder| encode(&request, encoder));
-                wrapped.map_err(|error| error.to_string())
+                variant.wrap_arguments(&types, &|encoder| encode(&request, encoder))
             }
             _ => Err("Triple needs the codec `hessian` or `protobuf`".to_owned()),
         });
+        let messages = if self.is_gzip {
+            messages.map(|message| message.map(|message| compress(&message)))
+        } else {
+            messages
+        };
+
         let (deliver, responses) = mpsc::channel(1);
         let workers = self.workers;
         workers.spawn_connection(move |_| async move {

@@ -4,38 +4,79 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use diwan_hessian::{Decoder, Dialect, Encode, Encoder, Limits};
+use diwan_java::fastjson2;
 use diwan_triple::{RequestWrapper, ResponseWrapper, frame, names};
+
+use crate::form::Form;
 
 /// The dialect of Triple that a peer uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Variant {
     /// Dubbo and plain gRPC.
     Dubbo,
+    /// Dubbo with fastjson2 in its wrappers.
+    Fastjson2,
     Sofa,
 }
 
 impl Variant {
-    pub(super) fn dialect(self) -> Dialect {
+    fn dialect(self) -> Dialect {
         match self {
-            Self::Dubbo => Dialect::Final,
+            Self::Dubbo | Self::Fastjson2 => Dialect::Final,
             Self::Sofa => Dialect::Draft,
+        }
+    }
+
+    pub(super) fn form(self) -> Form {
+        match self {
+            Self::Fastjson2 => Form::Fastjson2,
+            _ => Form::Hessian(self.dialect()),
         }
     }
 
     fn serialization(self) -> &'static str {
         match self {
             Self::Dubbo => names::HESSIAN4,
+            Self::Fastjson2 => names::FASTJSON2,
             Self::Sofa => names::HESSIAN2,
         }
     }
 
-    /// Checks the serialization that a wrapper names.
-    fn check(self, serialization: &str) -> Result<(), String> {
-        if [self.serialization(), names::HESSIAN2].contains(&serialization) {
-            return Ok(());
+    /// Returns the variant of a wrapper that names `serialization`.
+    fn with_serialization(self, serialization: &str) -> Result<Self, String> {
+        match (self, serialization) {
+            (Self::Sofa, names::HESSIAN2) => Ok(self),
+            (Self::Dubbo | Self::Fastjson2, names::HESSIAN2 | names::HESSIAN4) => Ok(Self::Dubbo),
+            (Self::Dubbo | Self::Fastjson2, names::FASTJSON2) => Ok(Self::Fastjson2),
+            _ => {
+                let name = &serialization[..serialization.floor_char_boundary(64)];
+                Err(format!("unsupported serialization {name:?}: use hessian2"))
+            }
         }
-        let name = &serialization[..serialization.floor_char_boundary(64)];
-        Err(format!("unsupported serialization {name:?}: use hessian2"))
+    }
+
+    /// Returns the values that `encode` writes in Hessian, whatever the variant's serialization is.
+    fn to_hessian(self, encode: &dyn Fn(&mut Encoder<'_>)) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let mut encoder = Encoder::new(self.dialect(), &mut bytes);
+        if self == Self::Fastjson2 {
+            encoder.mark_exact_types();
+        }
+
+        encode(&mut encoder);
+        drop(encoder);
+        bytes
+    }
+
+    fn serialize(self, encode: &dyn Fn(&mut Encoder<'_>)) -> Result<Vec<u8>, String> {
+        let hessian = self.to_hessian(encode);
+        if self != Self::Fastjson2 {
+            return Ok(hessian);
+        }
+
+        let mut converted = Vec::new();
+        fastjson2::from_hessian(&hessian, &mut converted).map_err(|error| error.to_string())?;
+        Ok(converted)
     }
 
     /// Returns the framed request for the arguments that `encode` writes.
@@ -43,20 +84,24 @@ impl Variant {
         self,
         types: &[Cow<'_, str>],
         encode: &dyn Fn(&mut Encoder<'_>),
-    ) -> Result<Bytes, diwan_hessian::Error> {
-        let mut arguments = vec![encoded(self.dialect(), encode)];
-        if types.len() != 1 {
+    ) -> Result<Bytes, String> {
+        let arguments = if types.len() == 1 {
+            vec![self.serialize(encode)?]
+        } else {
             // The values may share class definitions and objects, but a wrapper's arguments cannot.
             let limits = Limits {
                 depth_max: u32::MAX,
                 elements_max: u32::MAX,
             };
-            let values =
-                Decoder::with(&arguments[0], Some(self.dialect()), limits).values(types.len())?;
-            let one =
-                |value: &dyn Encode| encoded(self.dialect(), &|encoder| value.encode(encoder));
-            arguments = values.iter().map(|value| one(value)).collect();
-        }
+            let joined = self.to_hessian(encode);
+            let values = Decoder::with(&joined, Some(self.dialect()), limits).values(types.len());
+            let values = values.map_err(|error| error.to_string())?;
+            let each = values
+                .iter()
+                .map(|value| self.serialize(&|encoder| value.encode(encoder)));
+            each.collect::<Result<_, _>>()?
+        };
+
         let wrapper = RequestWrapper {
             serialization: self.serialization(),
             arguments: arguments.iter().map(Vec::as_slice).collect(),
@@ -65,20 +110,27 @@ impl Variant {
         Ok(frame(|out| wrapper.write(out)))
     }
 
-    /// Decodes a request. Returns its wrapper and its arguments as consecutive values.
+    /// Decodes a request, and changes this variant to the request's. Returns the wrapper and its
+    /// arguments as consecutive Hessian values.
     pub(super) fn unwrap_arguments<'m>(
-        self,
+        &mut self,
         message: &'m [u8],
         limits: Limits,
     ) -> Result<(RequestWrapper<'m>, Cow<'m, [u8]>), String> {
         let wrapper = RequestWrapper::read(message).map_err(|error| error.to_string())?;
         // An empty message is a valid call of a method without parameters.
         if !wrapper.arguments.is_empty() || !wrapper.serialization.is_empty() {
-            self.check(wrapper.serialization)?;
+            *self = self.with_serialization(wrapper.serialization)?;
+        }
+
+        if *self == Self::Fastjson2 {
+            let joined = fastjson2::to_hessian(&wrapper.arguments.concat(), limits);
+            return Ok((wrapper, joined.map_err(|error| error.to_string())?.into()));
         }
         if let [only] = wrapper.arguments[..] {
             return Ok((wrapper, only.into()));
         }
+
         let mut joined = Vec::new();
         let mut encoder = Encoder::new(self.dialect(), &mut joined);
         for argument in &wrapper.arguments {
@@ -92,30 +144,29 @@ impl Variant {
     }
 
     /// Returns the framed response for a value of the class `java_type`.
-    pub(super) fn wrap_result(self, value: &dyn Encode, java_type: &str) -> Bytes {
+    pub(super) fn wrap_result(self, value: &dyn Encode, java_type: &str) -> Result<Bytes, String> {
         let wrapper = ResponseWrapper {
             serialization: self.serialization(),
-            data: &encoded(self.dialect(), &|encoder| value.encode(encoder)),
+            data: &self.serialize(&|encoder| value.encode(encoder))?,
             java_type,
         };
-        frame(|out| wrapper.write(out))
+        Ok(frame(|out| wrapper.write(out)))
     }
 
-    /// Returns the Hessian value of a response.
-    pub(super) fn unwrap_result(self, message: &[u8]) -> Result<Vec<u8>, String> {
+    /// Returns the value of a response in Hessian.
+    pub(super) fn unwrap_result(self, message: &[u8]) -> Result<(Form, Vec<u8>), String> {
         let wrapper = ResponseWrapper::read(message).map_err(|error| error.to_string())?;
         if wrapper.data.is_empty() {
-            return Ok(b"N".to_vec());
+            return Ok((self.form(), b"N".to_vec()));
         }
-        self.check(wrapper.serialization)?;
-        Ok(wrapper.data.to_vec())
-    }
-}
 
-fn encoded(dialect: Dialect, encode: &dyn Fn(&mut Encoder<'_>)) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    encode(&mut Encoder::new(dialect, &mut bytes));
-    bytes
+        let variant = self.with_serialization(wrapper.serialization)?;
+        let value = match variant {
+            Self::Fastjson2 => fastjson2::to_hessian(wrapper.data, Limits::default()),
+            _ => Ok(wrapper.data.to_vec()),
+        };
+        Ok((variant.form(), value.map_err(|error| error.to_string())?))
+    }
 }
 
 /// Frames a protobuf message.

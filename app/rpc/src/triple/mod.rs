@@ -7,9 +7,11 @@ mod batch;
 mod client;
 mod encoding;
 mod health;
+mod key_case;
 mod reply;
 mod server;
 mod server_stream;
+mod status;
 mod streaming;
 mod transport;
 
@@ -17,4 +19,5 @@ pub(crate) use client::{Responses, TripleChannel, connect};
 pub(crate) use server::Triple;
 pub(crate) use server_stream::ServerStreams;
 pub use server_stream::stream_method;
+pub(crate) use status::status_of;
 pub use streaming::{StreamClosed, StreamSender, Streaming};

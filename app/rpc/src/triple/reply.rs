@@ -7,15 +7,16 @@ use bytes::Bytes;
 use diwan_hessian::Encode;
 use diwan_net::{Connection, Stats};
 use diwan_sofarpc::names::codec;
-use diwan_triple::{Code, Status, names};
+use diwan_triple::{Code, Status, compress, names};
 use h2::SendStream;
 use h2::server::SendResponse;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response};
 
-use super::ServerStreams;
 use super::encoding::{Variant, framed};
 use super::transport::{Messages, WriteError, insert_status, write};
+use super::{ServerStreams, key_case};
+use crate::attachments::plain_response_key;
 use crate::headers;
 use crate::server::{InFlight, Payload, Rejection, Respond, Sent};
 
@@ -30,6 +31,8 @@ pub(super) struct Writer {
     /// Set once the response headers have been sent.
     stream: Option<SendStream<Bytes>>,
     in_flight: InFlight,
+    /// Whether messages are compressed, which they are if the request's were.
+    is_gzip: bool,
 }
 
 fn response_head() -> Response<()> {
@@ -40,11 +43,16 @@ fn response_head() -> Response<()> {
 }
 
 impl Writer {
-    pub(super) fn new(respond: SendResponse<Bytes>, connection: &Rc<Connection>) -> Self {
+    pub(super) fn new(
+        respond: SendResponse<Bytes>,
+        connection: &Rc<Connection>,
+        is_gzip: bool,
+    ) -> Self {
         Self {
             respond,
             stream: None,
             in_flight: InFlight::begin(connection),
+            is_gzip,
         }
     }
 
@@ -58,13 +66,23 @@ impl Writer {
         head: impl FnOnce() -> Response<()>,
     ) -> Option<&mut SendStream<Bytes>> {
         if self.stream.is_none() {
-            self.stream = self.respond.send_response(head(), false).ok();
+            let mut head = head();
+            if self.is_gzip {
+                head.headers_mut()
+                    .insert(names::ENCODING, HeaderValue::from_static(names::GZIP));
+            }
+            self.stream = self.respond.send_response(head, false).ok();
         }
         self.stream.as_mut()
     }
 
     /// Sends a framed message. The error is the status with which the call must end.
     pub(super) async fn write(&mut self, message: Bytes) -> Result<(), Status> {
+        let message = if self.is_gzip {
+            compress(&message)
+        } else {
+            message
+        };
         let timeout = self.connection().limits().write_timeout;
         let written = match self.begin(response_head) {
             Some(stream) => write(stream, message, timeout).await,
@@ -113,10 +131,11 @@ impl Writer {
     /// Sends the only message of a call, and ends it.
     fn finish_with(mut self, head: Response<()>, message: Bytes, trailers: HeaderMap) {
         let ok = Status::new(Code::OK, "");
+        let is_gzip = self.is_gzip;
         let Some(stream) = self.begin(|| head) else {
             return;
         };
-        if message.len() <= UNCONTROLLED_BYTES_MAX {
+        if message.len() <= UNCONTROLLED_BYTES_MAX && !is_gzip {
             let _ = stream.send_data(message, false);
             return self.finish(&ok, trailers);
         }
@@ -131,6 +150,10 @@ impl Writer {
         rejection.count(self.connection(), message);
         let mut trailers = HeaderMap::new();
         headers::mark_rejection(&mut trailers, rejection);
+        trailers.insert(
+            names::ACCEPT_ENCODING,
+            HeaderValue::from_static(names::GZIP),
+        );
         self.finish(&Status::new(code, message), trailers);
     }
 }
@@ -143,7 +166,13 @@ pub(super) fn cancelled() -> Status {
 pub(super) fn baggage(variant: Variant, entries: &[(String, String)]) -> HeaderMap {
     let mut trailers = HeaderMap::new();
     match variant {
-        Variant::Dubbo => headers::extend_with_baggage(&mut trailers, entries),
+        Variant::Dubbo | Variant::Fastjson2 => {
+            headers::extend_with_baggage(&mut trailers, entries);
+            key_case::record(
+                &mut trailers,
+                entries.iter().map(|(key, _)| plain_response_key(key)),
+            );
+        }
         Variant::Sofa => headers::extend(
             &mut trailers,
             entries.iter().map(|(key, value)| (key.as_str(), value)),
@@ -159,6 +188,10 @@ pub(super) struct Reply {
     /// The request messages of a streaming call.
     pub(super) messages: Option<(Messages, diwan_hessian::Limits)>,
     pub(super) variant: Variant,
+    /// The status that the method has returned as its error.
+    pub(super) status: Option<Status>,
+    /// Whether the service accepts fastjson2.
+    pub(super) has_fastjson2: bool,
     pub(super) is_protobuf: bool,
     /// Whether the client accepts an exception object in place of the result.
     pub(super) reads_exceptions: bool,
@@ -189,7 +222,7 @@ impl Respond for Reply {
 
     fn value(&mut self, value: Payload<'_>, entries: &[(String, String)]) -> Sent {
         let message = match value {
-            Payload::Hessian(value) => self.variant.wrap_result(value, ANY_TYPE),
+            Payload::Hessian(value) => self.variant.wrap_result(value, ANY_TYPE)?,
             Payload::Content(message) => framed(message),
         };
         self.send(response_head(), message, entries)
@@ -207,13 +240,17 @@ impl Respond for Reply {
                 HeaderValue::from_static(names::BUSINESS_EXCEPTION),
             );
             head.headers_mut().insert(names::EXCEPTION_CODE, code);
-            return self.send(head, self.variant.wrap_result(exception, ANY_TYPE), entries);
+            return self.send(
+                head,
+                self.variant.wrap_result(exception, ANY_TYPE)?,
+                entries,
+            );
         }
         if let Some(writer) = self.writer.take() {
-            writer.finish(
-                &Status::new(Code::UNKNOWN, message.to_string()),
-                baggage(self.variant, entries),
-            );
+            let unknown = || Status::new(Code::UNKNOWN, message.to_string());
+            let mut trailers = baggage(self.variant, entries);
+            headers::mark_exception(&mut trailers);
+            writer.finish(&self.status.take().unwrap_or_else(unknown), trailers);
         }
         Ok(0)
     }
@@ -231,12 +268,17 @@ impl Respond for Reply {
         None
     }
 
+    fn set_status(&mut self, status: Status) {
+        self.status = Some(status);
+    }
+
     fn take_streams(&mut self) -> Option<ServerStreams> {
         let (messages, limits) = self.messages.take()?;
         Some(ServerStreams {
             messages,
             writer: self.writer.take()?,
             variant: self.variant,
+            has_fastjson2: self.has_fastjson2,
             is_protobuf: self.is_protobuf,
             limits,
         })

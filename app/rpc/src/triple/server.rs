@@ -21,9 +21,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::batch::Batched;
 use super::encoding::Variant;
-use super::health;
 use super::reply::{Reply, Writer};
-use super::transport::{Budget, CONNECTION_WINDOW_BYTES, Messages, ReadError, STREAM_WINDOW_BYTES};
+use super::transport::{
+    Budget, CONNECTION_WINDOW_BYTES, Messages, ReadError, STREAM_WINDOW_BYTES, is_gzip,
+};
+use super::{health, key_case};
 use crate::binding::ServiceKey;
 use crate::headers::{self, text};
 use crate::server::{
@@ -157,7 +159,7 @@ fn accept(
         return;
     }
     let has_room = connection.has_room();
-    let writer = Writer::new(respond, connection);
+    let writer = Writer::new(respond, connection, is_gzip(&head.headers));
     if !has_room {
         return writer.reject(
             Rejection::Busy,
@@ -165,7 +167,7 @@ fn accept(
             "too many requests are in flight",
         );
     }
-    let messages = Messages::new(body, budget.clone());
+    let messages = Messages::new(&head.headers, body, budget.clone());
     let mut handling: Pin<Box<dyn Future<Output = ()>>> =
         Box::pin(handle(head, messages, writer, dispatcher.clone()));
     // A request usually arrives with its message, and then needs no task.
@@ -232,7 +234,15 @@ async fn handle(head: Parts, mut messages: Messages, writer: Writer, dispatcher:
         .headers
         .get(names::TIMEOUT)
         .and_then(|value| parse_timeout(value.as_bytes()));
-    let context = headers::context(&head.headers, connection.now(), call_timeout);
+    let context = if head.headers.contains_key(names::HEADER_CONVERT) {
+        headers::context_of(
+            key_case::restore(&head.headers),
+            connection.now(),
+            call_timeout,
+        )
+    } else {
+        headers::context(&head.headers, connection.now(), call_timeout)
+    };
     let target = || Target::new(key, entry, name, method.map(|method| (method, true)));
     let info = method.map(|method| method.info).unwrap_or_default();
     let mut reply = Reply {
@@ -240,6 +250,8 @@ async fn handle(head: Parts, mut messages: Messages, writer: Writer, dispatcher:
         writer: None,
         messages: None,
         variant,
+        status: None,
+        has_fastjson2: entry.is_some_and(|entry| entry.has_fastjson2),
         is_protobuf: info.has_protobuf,
         reads_exceptions: variant == Variant::Dubbo && !is_grpc_library(&head),
     };
@@ -268,7 +280,7 @@ async fn handle(head: Parts, mut messages: Messages, writer: Writer, dispatcher:
             Finish::new(reply, context),
         );
     }
-    let (wrapper, arguments) = match variant.unwrap_arguments(&message, dispatcher.limits) {
+    let (wrapper, arguments) = match reply.variant.unwrap_arguments(&message, dispatcher.limits) {
         Ok(unwrapped) => unwrapped,
         Err(problem) => {
             reply.reject(Rejection::BadRequest, &problem);
@@ -280,7 +292,7 @@ async fn handle(head: Parts, mut messages: Messages, writer: Writer, dispatcher:
         method: method.map_or(name, |method| method.descriptor.name),
         count: wrapper.arguments.len(),
         arguments: &arguments,
-        dialect: variant.dialect(),
+        form: reply.variant.form(),
     };
     let is_exact = |method: &MethodEntry| {
         wrapper.types.is_empty() || method.descriptor.signatures == wrapper.types
@@ -327,6 +339,7 @@ fn code_of(error: &ReadError, connection: &Connection) -> Code {
             Code::RESOURCE_EXHAUSTED
         }
         ReadError::Framing(FramingError::Compressed(_)) => Code::UNIMPLEMENTED,
-        ReadError::Framing(FramingError::Truncated(_)) | ReadError::Stream(_) => Code::INTERNAL,
+        ReadError::Framing(FramingError::Truncated(_) | FramingError::Gzip)
+        | ReadError::Stream(_) => Code::INTERNAL,
     }
 }

@@ -2,31 +2,34 @@
 //! request stream to a response stream.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 
 use bytes::Bytes;
-use diwan_hessian::{Decoder, Limits};
+use diwan_hessian::Limits;
 use diwan_triple::{Code, Status};
 use futures_util::stream::unfold;
 
 use super::encoding::{Variant, framed};
 use super::reply::{Writer, baggage};
+use super::status::status_of;
 use super::streaming::failure;
 use super::transport::{Messages, ReadError};
 use crate::codec::{Codecs, MethodInfo};
 use crate::server::{Finish, Incoming, MethodWorker, Outcome, Rejection};
-use crate::{Context, ErrorKind, NoException, RpcError, Streaming};
+use crate::{Context, ErrorKind, NoException, RpcError, Streaming, headers};
 
 /// Both directions of a streaming call.
 pub(crate) struct ServerStreams {
     pub(super) messages: Messages,
     pub(super) writer: Writer,
     pub(super) variant: Variant,
+    pub(super) has_fastjson2: bool,
     pub(super) is_protobuf: bool,
     pub(super) limits: Limits,
 }
@@ -103,26 +106,41 @@ where
             messages,
             mut writer,
             variant,
+            has_fastjson2,
             is_protobuf,
             limits,
         } = streams;
         let codecs = self.codecs.clone();
+        // The responses have the serialization of the first request.
+        let first_variant = Arc::new(OnceLock::new());
+        let request_variant = first_variant.clone();
         let requests = requests(messages, move |message| {
             match (&codecs.protobuf, &codecs.hessian) {
                 (Some(protobuf), _) => (protobuf.decode_arguments)(message),
                 (_, Some(hessian)) => {
+                    let mut variant = variant;
                     let (_, arguments) = variant.unwrap_arguments(message, limits)?;
-                    let mut decoder = Decoder::with(&arguments, Some(variant.dialect()), limits);
+                    if variant == Variant::Fastjson2 && !has_fastjson2 {
+                        return Err("this service lacks the codec fastjson2".to_owned());
+                    }
+
+                    request_variant.get_or_init(|| variant);
+                    let mut decoder = variant.form().decoder(&arguments, limits);
                     (hessian.decode_arguments)(&mut decoder).map_err(|error| error.to_string())
                 }
                 _ => Err("Triple needs the codec `hessian` or `protobuf`".to_owned()),
             }
         });
+        let is_own_status = Cell::new(false);
         let respond = async {
-            let mut responses = until_cancelled((self.run)(requests), &mut writer).await?;
+            let mut responses =
+                until_cancelled((self.run)(requests), &mut writer, &is_own_status).await?;
             writer.begin_stream();
-            while let Some(item) = until_cancelled(responses.message(), &mut writer).await? {
-                let message = self.encode(&item, variant, is_protobuf);
+            while let Some(item) =
+                until_cancelled(responses.message(), &mut writer, &is_own_status).await?
+            {
+                let message =
+                    self.encode(&item, *first_variant.get().unwrap_or(&variant), is_protobuf);
                 writer
                     .write(message.map_err(|problem| Status::new(Code::INTERNAL, problem))?)
                     .await?;
@@ -132,10 +150,15 @@ where
         let status = supervised(respond, finish.context.as_ref()).await;
         let outcome = match status.code {
             Code::OK => Outcome::Value,
-            Code::UNKNOWN => Outcome::Exception,
+            code if code == Code::UNKNOWN || is_own_status.get() => Outcome::Exception,
             _ => Outcome::Failed,
         };
-        writer.finish(&status, baggage(variant, &finish.take_baggage()));
+
+        let mut trailers = baggage(variant, &finish.take_baggage());
+        if is_own_status.get() {
+            headers::mark_exception(&mut trailers);
+        }
+        writer.finish(&status, trailers);
         finish.report(outcome);
     }
 
@@ -143,7 +166,7 @@ where
         match (&self.codecs.protobuf, &self.codecs.hessian) {
             (Some(protobuf), _) if is_protobuf => Ok(framed(&(protobuf.encode_value)(item)?)),
             (_, Some(hessian)) => {
-                Ok(variant.wrap_result((hessian.encode_value)(item), &self.java_type))
+                variant.wrap_result((hessian.encode_value)(item), &self.java_type)
             }
             _ => Err("Triple needs the codec `hessian` or `protobuf`".to_owned()),
         }
@@ -169,16 +192,23 @@ fn requests<A: Send + 'static>(
     }))
 }
 
-/// Runs a step of the method, and drops it if the client cancels the call.
+/// Runs a step of the method, and drops it if the client cancels the call. Sets `is_own_status` if
+/// the step fails with a status.
 async fn until_cancelled<R>(
     step: impl Future<Output = Result<R, RpcError>>,
     writer: &mut Writer,
+    is_own_status: &Cell<bool>,
 ) -> Result<R, Status> {
     let outcome = tokio::select! {
         biased;
         status = writer.cancelled() => return Err(status),
         outcome = step => outcome,
     };
+    if let Some(status) = outcome.as_ref().err().and_then(|error| status_of(error)) {
+        is_own_status.set(true);
+        return Err(status);
+    }
+
     outcome.map_err(|error| match error {
         RpcError::Thrown(thrown) => {
             Status::new(Code::UNKNOWN, thrown.message.unwrap_or(thrown.class))

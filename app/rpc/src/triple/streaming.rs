@@ -127,8 +127,13 @@ impl<T> StreamSender<T> {
 
     /// Ends the stream with an error.
     pub async fn fail(self, message: impl fmt::Display) {
+        self.fail_with(RpcError::in_stream(message)).await;
+    }
+
+    /// Ends the stream with a gRPC status, or with another error.
+    pub async fn fail_with(self, error: impl Into<RpcError>) {
         // A closed stream has no reader for the error.
-        let _ = self.0.send(Err(RpcError::in_stream(message))).await;
+        let _ = self.0.send(Err(error.into())).await;
     }
 
     /// Waits until the stream has been dropped.

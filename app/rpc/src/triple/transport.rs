@@ -46,6 +46,13 @@ impl Budget {
     }
 }
 
+/// Returns whether the messages that follow these headers may be compressed.
+pub(super) fn is_gzip(headers: &HeaderMap) -> bool {
+    headers
+        .get(names::ENCODING)
+        .is_some_and(|encoding| encoding == names::GZIP)
+}
+
 /// The incoming messages of a stream.
 pub(super) struct Messages {
     pub(super) body: Receiver,
@@ -58,10 +65,15 @@ pub(super) struct Messages {
 }
 
 impl Messages {
-    pub(super) fn new(body: RecvStream, budget: Budget) -> Self {
+    pub(super) fn new(headers: &HeaderMap, body: RecvStream, budget: Budget) -> Self {
+        let mut deframer = Deframer::new(budget.message_bytes_max);
+        if is_gzip(headers) {
+            deframer.accept_gzip();
+        }
+
         Self {
             body: Receiver::new(body),
-            deframer: Deframer::new(budget.message_bytes_max),
+            deframer,
             budget,
             charged: 0,
             held: 0,

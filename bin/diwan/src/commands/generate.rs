@@ -29,10 +29,12 @@ impl super::Run for Generate {
             let jar = std::fs::read(path).map_err(|error| in_jar(&error))?;
             generator.add_jar(&jar).map_err(|error| in_jar(&error))?;
         }
-        print!(
-            "{}",
-            generator.generate(&self.interface, &self.service_version)?
-        );
+
+        let generated = generator.generate(&self.interface, &self.service_version)?;
+        print!("{}", generated.code);
+        for warning in generated.warnings {
+            eprintln!("warning: {warning}");
+        }
         Ok(ExitCode::SUCCESS)
     }
 }

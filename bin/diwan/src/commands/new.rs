@@ -12,6 +12,9 @@ pub(super) struct New {
     /// Name of the service, and of its directory: lower-case letters, digits and -
     #[arg(value_parser = parse_name)]
     name: String,
+    /// Create a Dubbo service instead of a SOFARPC service
+    #[arg(long)]
+    dubbo: bool,
     /// Directory of the Diwan SDK or of a source checkout
     #[arg(long, value_name = "DIR")]
     diwan: Option<PathBuf>,
@@ -35,6 +38,29 @@ const FILES: [(&str, &str); 7] = [
         include_str!("../../template/tests/hello.rs"),
     ),
     (".gitignore", include_str!("../../template/gitignore")),
+];
+
+/// The files that a Dubbo project has instead.
+const DUBBO_FILES: [(&str, &str); 2] = [
+    (
+        "settings.toml",
+        include_str!("../../template/dubbo/settings.toml"),
+    ),
+    ("src/main.rs", include_str!("../../template/dubbo/main.rs")),
+];
+/// The changes that a Dubbo project makes to the other files and to the instructions.
+const DUBBO_CHANGES: [(&str, &str); 5] = [
+    (
+        r#""DIWAN" }"#,
+        r#""DIWAN", features = ["dubbo", "nacos", "triple"] }"#,
+    ),
+    (r#"version = "1.0")]"#, r#"version = "0.0.0")]"#),
+    (
+        "SOFARPC clients in\n/// other languages can also call it.",
+        "Dubbo consumers can\n/// also call it. The version 0.0.0 stands for none, which is Dubbo's default.",
+    ),
+    ("bolt://127.0.0.1:12200", "dubbo://127.0.0.1:20880"),
+    ("Hello:1.0", "Hello"),
 ];
 
 /// Names that Cargo reserves, or that would shadow a dependency.
@@ -82,14 +108,14 @@ fn parse_name(text: &str) -> Result<String, String> {
 }
 
 impl super::Run for New {
-    const ABOUT: &'static str = "Create a Rust project for a SOFARPC service";
+    const ABOUT: &'static str = "Create a Rust project for a SOFARPC or Dubbo service";
 
     fn run(self) -> crate::Result<ExitCode> {
         create(&self)
     }
 }
 
-fn create(New { name, diwan }: &New) -> crate::Result<ExitCode> {
+fn create(New { name, dubbo, diwan }: &New) -> crate::Result<ExitCode> {
     let sources = find_sdk(diwan.as_deref())?;
     let directory = Path::new(name);
     if let Err(error) = fs::create_dir(directory) {
@@ -100,8 +126,18 @@ fn create(New { name, diwan }: &New) -> crate::Result<ExitCode> {
         .into());
     }
     let facade = sources.join("app/diwan");
+    let changes = if *dubbo { &DUBBO_CHANGES[..] } else { &[] };
+    let adapt = |text: &str| {
+        changes
+            .iter()
+            .fold(text.to_owned(), |text, (old, new)| text.replace(old, new))
+    };
+
     for (path, text) in FILES {
-        let text = text
+        let replacement = DUBBO_FILES
+            .iter()
+            .find(|(replaced, _)| *dubbo && *replaced == path);
+        let text = adapt(replacement.map_or(text, |(_, text)| text))
             .replace(
                 "\"DIWAN\"",
                 &toml::Value::from(facade.display().to_string()).to_string(),
@@ -115,8 +151,10 @@ fn create(New { name, diwan }: &New) -> crate::Result<ExitCode> {
     if let Ok(versions) = fs::read_to_string(sources.join("Cargo.lock")) {
         write(&directory.join("Cargo.lock"), &versions)?;
     }
+
+    let call = adapt("diwan call bolt://127.0.0.1:12200 com.example.Hello:1.0 say '[\"Ann\"]'");
     println!(
-        "Created {name}. Run it:\n\n  cd {name} && cargo run\n\nThen call it from another terminal:\n\n  diwan call bolt://127.0.0.1:12200 com.example.Hello:1.0 say '[\"Ann\"]'"
+        "Created {name}. Run it:\n\n  cd {name} && cargo run\n\nThen call it from another terminal:\n\n  {call}"
     );
     Ok(ExitCode::SUCCESS)
 }

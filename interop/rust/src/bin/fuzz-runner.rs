@@ -43,6 +43,8 @@ enum Feed {
     ZooKeeper,
     /// Streams of Triple messages.
     Triple,
+    /// Values in the binary format of fastjson2.
+    Fastjson2,
     /// Dubbo frames.
     Dubbo,
     /// Configurations of the network proxy.
@@ -93,7 +95,7 @@ enum Feed {
     Backups,
 }
 
-const TARGETS: [Target; 38] = [
+const TARGETS: [Target; 39] = [
     Target {
         name: "sharding",
         run: diwan_sharding::fuzz::fuzz_all,
@@ -173,6 +175,11 @@ const TARGETS: [Target; 38] = [
         name: "triple",
         run: diwan_triple::fuzz::fuzz_stream,
         feed: Feed::Triple,
+    },
+    Target {
+        name: "fastjson2",
+        run: diwan_java::fastjson2::fuzz::fuzz_body,
+        feed: Feed::Fastjson2,
     },
     Target {
         name: "dubbo",
@@ -464,6 +471,7 @@ fn corpus(feed: Feed, frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
         Feed::Journal => return diwan_registry::fuzz::journal_seeds(),
         Feed::ZooKeeper => return diwan_zookeeper::fuzz::seeds(),
         Feed::Triple => return diwan_triple::fuzz::seeds(),
+        Feed::Fastjson2 => return diwan_java::fastjson2::fuzz::seeds(),
         Feed::Dubbo => return diwan_dubbo::fuzz::seeds(),
         Feed::Nacos => return diwan_nacos::fuzz::seeds(),
         Feed::MySql => return diwan_mysql::fuzz::seeds(),

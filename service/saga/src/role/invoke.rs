@@ -251,13 +251,23 @@ impl Participants {
             Some(error) => Err(error.clone()),
             None => Ok(context.settings.timeout_ms),
         })?;
-        let deadline = Deadline {
+        let mut deadline = Deadline {
             // Finish early enough for the outcome to reach the engine before its call timeout.
             until: Instant::now() + Duration::from_millis(call.left_ms / 10 * 9),
             attempt_timeout: timeout_ms.map_or(DEFAULT_TIMEOUT, Duration::from_millis),
         };
 
         let participant = self.find(name).await.map_err(not_called)?;
+        if timeout_ms.is_none() && participant.service.is_dubbo {
+            // A shorter timeout is not adopted, because it would only make more outcomes unknown.
+            let published = participant
+                .service
+                .consumer
+                .published_timeout(&call.service.method);
+            deadline.attempt_timeout =
+                DEFAULT_TIMEOUT.max(Box::pin(published).await.unwrap_or_default());
+        }
+
         match &participant.service.http_prefix {
             Some(prefix) => Box::pin(self.call_route(call, &participant, prefix, deadline)).await,
             None => self.call_method(call, &participant, deadline).await,

@@ -84,6 +84,8 @@ impl std::fmt::Debug for DiscoverySettings {
 pub(super) struct Located {
     pub(super) interface: String,
     pub(super) consumer: Consumer,
+    /// Whether the binding is Dubbo2 or Triple.
+    pub(super) is_dubbo: bool,
     /// The path that precedes each route of an HTTP service. It is `None` for other services.
     pub(super) http_prefix: Option<String>,
 }
@@ -186,11 +188,17 @@ impl Locator {
                 &self.dubbo_registry(name)?.http_applications(),
                 options,
             ),
-            _ => Consumer::discovered(interface, &self.dubbo_registry(name)?, options),
+            _ => {
+                let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+                let parameters = pairs.map(|(key, value)| (key.to_owned(), value.to_owned()));
+                let registry = self.dubbo_registry(name)?.with_parameters(parameters);
+                Consumer::discovered(interface, &registry, options)
+            }
         };
         Ok(Located {
             interface: interface.to_owned(),
             consumer: consumer.map_err(|error| error.to_string())?,
+            is_dubbo: exceptions_of(binding) == failure::Binding::Dubbo,
             http_prefix,
         })
     }

@@ -10,6 +10,8 @@ use crate::names;
 pub(crate) struct TypeAttributes {
     pub(crate) class: Option<String>,
     pub(crate) throwable: bool,
+    /// Whether omitted fields get their values from the struct's `Default`.
+    pub(crate) default: bool,
     /// Path of the runtime crate.
     pub(crate) krate: TokenStream,
 }
@@ -19,6 +21,7 @@ impl TypeAttributes {
         let mut found = TypeAttributes {
             class: None,
             throwable: false,
+            default: false,
             krate: quote!(::diwan_hessian),
         };
         each(&input.attrs, |meta| {
@@ -26,11 +29,13 @@ impl TypeAttributes {
                 found.class = Some(names::check(&meta.value()?.parse::<LitStr>()?)?);
             } else if meta.path.is_ident("throwable") {
                 found.throwable = true;
+            } else if meta.path.is_ident("default") {
+                found.default = true;
             } else if meta.path.is_ident("crate") {
                 let path: Path = meta.value()?.parse::<LitStr>()?.parse()?;
                 found.krate = quote!(#path);
             } else {
-                return Err(meta.error("expected class, throwable or crate"));
+                return Err(meta.error("expected class, throwable, default or crate"));
             }
             Ok(())
         })?;

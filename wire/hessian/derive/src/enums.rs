@@ -4,7 +4,7 @@
 use proc_macro2::TokenStream;
 use quote::quote;
 use syn::{
-    DataEnum, DeriveInput, Error, Fields, GenericParam, Ident, Result, Type, Variant, parse_quote,
+    DataEnum, DeriveInput, Error, Fields, Generics, Ident, Result, Type, Variant, parse_quote,
 };
 
 use crate::attributes::{MemberAttributes, TypeAttributes};
@@ -124,14 +124,9 @@ fn classes(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
     let accepts_other = other.is_some();
     let writing = bounded(&input.generics, &quote!(__hessian::Encode));
     let (encode_generics, _, encode_where) = writing.split_for_impl();
-    let mut reading = reading(&input.generics);
-    for param in &mut reading.params {
-        if let GenericParam::Type(param) = param {
-            param.bounds.push(parse_quote!(__support::Accepts));
-        }
-    }
+    let reading = accepting(reading(&writing), &types);
     let (decode_generics, _, decode_where) = reading.split_for_impl();
-    let accepting = bounded(&input.generics, &quote!(__support::Accepts));
+    let accepting = accepting(input.generics.clone(), &types);
     let (accept_generics, _, accept_where) = accepting.split_for_impl();
     let (impl_generics, type_generics, where_clause) = input.generics.split_for_impl();
     Ok(quote! {
@@ -149,7 +144,7 @@ fn classes(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
             }
             impl #decode_generics __hessian::Decode<'de> for #ident #type_generics #decode_where {
                 fn decode(d: &mut __hessian::Decoder<'de>) -> __hessian::Result<Self> {
-                    let class = d.peek_class()?;
+                    let class = __support::class_or_declared(d, #class)?;
                     if let ::std::option::Option::Some(class) = &class {
                         #(if <#types as __support::Accepts>::accepts(class) {
                             return __hessian::Decode::decode(d).map(Self::#variants);
@@ -170,6 +165,17 @@ fn classes(input: &DeriveInput, data: &DataEnum) -> Result<TokenStream> {
             }
         };
     })
+}
+
+/// Adds the bound `Accepts` to the type parameters that select a variant, such as `T` and `Box<T>`.
+fn accepting(mut generics: Generics, variants: &[&Type]) -> Generics {
+    if generics.type_params().next().is_some() {
+        let predicates = &mut generics.make_where_clause().predicates;
+        for variant in variants {
+            predicates.push(parse_quote!(#variant: __support::Accepts));
+        }
+    }
+    generics
 }
 
 fn only_type(variant: &Variant) -> Result<&Type> {

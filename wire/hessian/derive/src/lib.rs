@@ -29,6 +29,9 @@ use syn::{Data, DeriveInput, Error, parse_macro_input, parse_quote};
 ///
 /// # Exceptions
 ///
+/// With `#[hessian(class = "com.x.Query", default)]`, a missing field gets its value from the
+/// struct's `Default`, as it does from a Java initialiser.
+///
 /// `#[hessian(class = "com.x.OrderException", throwable)]` maps a struct to an exception. The field
 /// attributes `message`, `cause` and `stack` mark the corresponding fields of `Throwable`. Without
 /// a `message` field, the `Display` output is sent.

@@ -41,7 +41,7 @@ pub(crate) fn derive(input: &DeriveInput, data: &DataStruct) -> Result<TokenStre
     let description = description(&members, &class, attributes.throwable);
     let slots = slots(input, &members, attributes.throwable);
     let encode = encode(input, &members, attributes.throwable);
-    let decode = decode(input, &members, &class, attributes.throwable);
+    let decode = decode(input, &members, &class, &attributes);
     let (impl_generics, type_generics, where_clause) = input.generics.split_for_impl();
     Ok(quote! {
         #[doc(hidden)]
@@ -366,8 +366,14 @@ fn encode(input: &DeriveInput, members: &Members<'_>, throwable: bool) -> TokenS
     }
 }
 
-fn decode(input: &DeriveInput, members: &Members<'_>, class: &str, throwable: bool) -> TokenStream {
+fn decode(
+    input: &DeriveInput,
+    members: &Members<'_>,
+    class: &str,
+    attributes: &TypeAttributes,
+) -> TokenStream {
     let ident = &input.ident;
+    let throwable = attributes.throwable;
     let mut generics = reading(&input.generics);
     // Decoding uses the `Fields` trait, whose impl requires `Encode`.
     for param in &mut generics.params {
@@ -378,7 +384,7 @@ fn decode(input: &DeriveInput, members: &Members<'_>, class: &str, throwable: bo
     let (impl_generics, _, where_clause) = generics.split_for_impl();
     let (_, type_generics, _) = input.generics.split_for_impl();
     let read_field = read_field(members, throwable);
-    let finish = finish(members, class, throwable);
+    let finish = finish(members, class, attributes.default);
     let exact = exact(members, throwable);
     quote! {
         impl #impl_generics __support::ReadFields<'de> for #ident #type_generics #where_clause {
@@ -470,7 +476,7 @@ fn read_field(members: &Members<'_>, throwable: bool) -> TokenStream {
     }
 }
 
-fn finish(members: &Members<'_>, class: &str, throwable: bool) -> TokenStream {
+fn finish(members: &Members<'_>, class: &str, has_defaults: bool) -> TokenStream {
     let fields = members.fields.iter().map(|field| {
         let (ident, ty, name, prefixed) = (field.ident, field.ty, &field.name, slot(field.ident));
         let missing = if field.default {
@@ -484,9 +490,18 @@ fn finish(members: &Members<'_>, class: &str, throwable: bool) -> TokenStream {
                 }, #class, #name)?
             }
         };
+        let default = has_defaults.then(|| {
+            quote! {
+                ::std::option::Option::None if __support::applies_defaults(d) => {
+                    <Self as ::std::default::Default>::default().#ident
+                }
+            }
+        });
+
         quote! {
             #ident: match slots.#prefixed {
                 ::std::option::Option::Some(value) => value,
+                #default
                 ::std::option::Option::None => #missing,
             },
         }
@@ -504,7 +519,6 @@ fn finish(members: &Members<'_>, class: &str, throwable: bool) -> TokenStream {
     });
     let cause = members.cause.map(|ident| quote!(#ident: slots.__cause,));
     let stack = members.stack.map(|ident| quote!(#ident: slots.__stack,));
-    let _ = throwable;
     quote! {
         ::std::result::Result::Ok(Self {
             #(#fields)*

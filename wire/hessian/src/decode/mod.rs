@@ -17,7 +17,7 @@ pub use container::{ListHead, MapHead};
 pub use deny::DenyList;
 pub use object::{Found, ObjectHead};
 pub(crate) use object::{Names, name_text};
-pub use plain::TextConverter;
+pub use plain::{TextConverter, ValueAdapter};
 pub(crate) use scalar::Number;
 pub(crate) use text::Text;
 pub(crate) use walk::Walk;
@@ -53,6 +53,7 @@ pub struct Decoder<'de> {
     /// See [`Decoder::accept_plain_values`].
     accepts_plain: bool,
     text_converter: Option<TextConverter>,
+    value_adapter: Option<ValueAdapter>,
     /// Whether a class or field name has surrogates, so that its bytes are not UTF-8.
     surrogate_names: bool,
     /// Number of length units that a four-byte UTF-8 sequence counts for in this body, once
@@ -66,6 +67,10 @@ pub struct Decoder<'de> {
 }
 
 /// A type that can be decoded from Hessian.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no Java counterpart",
+    note = "add `#[derive(diwan::Hessian)]` and `#[hessian(class = \"..\")]` to your own types"
+)]
 pub trait Decode<'de>: Sized {
     /// Decodes one value.
     fn decode(d: &mut Decoder<'de>) -> Result<Self>;
@@ -107,6 +112,7 @@ impl<'de> Decoder<'de> {
             denied: None,
             accepts_plain: false,
             text_converter: None,
+            value_adapter: None,
             surrogate_names: false,
             beyond_bmp_units: None,
             body_id: 0,

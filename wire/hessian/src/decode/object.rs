@@ -143,7 +143,7 @@ impl<'de> Decoder<'de> {
     }
 
     /// Returns whether the next value is a map or a back reference to one.
-    fn is_map_next(&mut self) -> Result<bool> {
+    pub(crate) fn is_map_next(&mut self) -> Result<bool> {
         let start = self.position;
         let byte = self.byte()?;
         let at = self.reference_after(byte)?;

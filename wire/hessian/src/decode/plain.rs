@@ -6,15 +6,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::{Decode, Decoder};
-use crate::dialect::Dialect;
-use crate::encode::Encoder;
 use crate::error::{Error, Result};
-use crate::limits::Limits;
 use crate::types::BigDecimal;
-use crate::value::{Kind, Value};
+use crate::value::{Kind, Value, ValueRef};
 
 /// Converts a string to a value of a Java class, or returns `None` if the string is invalid.
 pub type TextConverter = fn(class: &str, text: &str) -> Option<Value<'static>>;
+
+/// Converts a date or time to a value of a Java class, or returns `None` if it needs no conversion
+/// or has none.
+pub type ValueAdapter = fn(class: &str, value: ValueRef<'_>) -> Option<Value<'static>>;
 
 impl<'de> Decoder<'de> {
     /// Also accepts values that have lost their Java class: a string for an enum constant, a string
@@ -28,6 +29,36 @@ impl<'de> Decoder<'de> {
     pub fn convert_text_with(&mut self, converter: TextConverter) {
         self.accepts_plain = true;
         self.text_converter = Some(converter);
+    }
+
+    /// Accepts a body that was converted from a format which leaves types to the receiver, such as
+    /// fastjson2. An enum constant may be its ordinal, an omitted field is zero or null, and
+    /// `adapter` converts dates and times.
+    pub fn accept_schemaless_values(&mut self, adapter: ValueAdapter) {
+        self.accepts_plain = true;
+        self.value_adapter = Some(adapter);
+    }
+
+    #[inline]
+    pub(crate) fn is_schemaless(&self) -> bool {
+        self.value_adapter.is_some()
+    }
+
+    /// Reads a date or time of the Java type `class` from a schemaless body.
+    #[cold]
+    pub(crate) fn adapt<T: for<'a> Decode<'a>>(&mut self, class: &'static str) -> Result<T> {
+        let offset = self.position;
+        let value = self.value()?;
+        let adapted = self
+            .value_adapter
+            .and_then(|adapt| adapt(class, value.root()));
+
+        let typed = adapted.as_ref().unwrap_or(&value).to_typed();
+        typed.map_err(|_| Error::Invalid {
+            offset,
+            wanted: class,
+            text: value.as_str().or(value.class_name()).unwrap_or("?").into(),
+        })
     }
 
     /// Reads a value of the Java type `class` with `read`, or converts it from a string.
@@ -75,11 +106,7 @@ impl<'de> Decoder<'de> {
             text: text.into(),
         };
         let value = self.text_converter.and_then(|convert| convert(class, text));
-
-        let mut bytes = Vec::new();
-        Encoder::new(Dialect::Draft, &mut bytes).value(&value.ok_or_else(invalid)?);
-        let mut decoder = Decoder::with(&bytes, Some(Dialect::Draft), Limits::default());
-        decoder.get().map_err(|_| invalid())
+        value.ok_or_else(invalid)?.to_typed().map_err(|_| invalid())
     }
 
     /// Adds the name of a field to an error in its value, if plain values are accepted. Their sender

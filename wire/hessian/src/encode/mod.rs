@@ -38,6 +38,7 @@ struct Rare {
     constant_names: bool,
     /// See [`Encoder::adapt_time_classes`].
     adapts_time_classes: bool,
+    marks_exact_types: bool,
     /// Indexes of class definitions by their bytes, for those beyond `SEARCHED_MAX`. `type_numbers`
     /// does the same for type names.
     class_numbers: BTreeMap<Box<[u8]>, u32>,
@@ -69,7 +70,14 @@ struct Span {
 /// re-encoding hostile input is not quadratic.
 const SEARCHED_MAX: usize = 16;
 
+/// The extra field of an enum constant after [`Encoder::mark_exact_types`]. Java ignores it.
+pub const ENUM_MARKER: &str = "$enum";
+
 /// A type that can be encoded as Hessian. Encoding cannot fail.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no Java counterpart",
+    note = "add `#[derive(diwan::Hessian)]` and `#[hessian(class = \"..\")]` to your own types"
+)]
 pub trait Encode {
     /// Appends the value.
     fn encode(&self, e: &mut Encoder<'_>);
@@ -105,6 +113,29 @@ impl<'a> Encoder<'a> {
     /// Hessian and Dubbo have their own classes for them.
     pub fn adapt_time_classes(&mut self) {
         self.rare.get_or_insert_default().adapts_time_classes = true;
+    }
+
+    /// Keeps the types that Hessian does not distinguish, for a body that is converted to another
+    /// format. A `byte`, `short`, `float` or `char` becomes an object of its boxed class with the
+    /// field `value`, and an enum constant gets the field [`ENUM_MARKER`].
+    pub fn mark_exact_types(&mut self) {
+        self.rare().marks_exact_types = true;
+    }
+
+    #[inline]
+    pub(crate) fn marks_exact_types(&self) -> bool {
+        self.rare
+            .as_ref()
+            .is_some_and(|rare| rare.marks_exact_types)
+    }
+
+    /// Starts the object that marks the next scalar as a value of `class`, if that is wanted.
+    #[inline]
+    pub(crate) fn marked_as(&mut self, class: &str) -> &mut Self {
+        if self.marks_exact_types() {
+            self.object_dyn(class, &["value"]);
+        }
+        self
     }
 
     /// Returns the class to write in place of `class`, if it differs.

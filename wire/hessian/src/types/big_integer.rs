@@ -24,7 +24,8 @@ pub struct BigInteger {
 }
 
 impl BigInteger {
-    fn new(negative: bool, mut magnitude: Vec<u32>) -> Self {
+    /// Creates a number from its sign and its magnitude, whose most significant limb is the first.
+    pub fn from_magnitude(negative: bool, mut magnitude: Vec<u32>) -> Self {
         let zeros = magnitude.iter().take_while(|&&limb| limb == 0).count();
         magnitude.drain(..zeros);
         BigInteger {
@@ -42,8 +43,42 @@ impl BigInteger {
         }
     }
 
+    /// Creates a number from its two's complement, like Java's `new BigInteger(byte[])`.
+    pub fn from_signed_bytes_be(bytes: &[u8]) -> Self {
+        let negative = bytes.first().is_some_and(|first| *first >= 0x80);
+        let mut magnitude = bytes.to_vec();
+        if negative {
+            negate(&mut magnitude);
+        }
+
+        let limb = |chunk: &[u8]| {
+            chunk
+                .iter()
+                .fold(0, |limb, byte| limb << 8 | u32::from(*byte))
+        };
+        Self::from_magnitude(negative, magnitude.rchunks(4).rev().map(limb).collect())
+    }
+
+    /// Returns the number's two's complement. It may have leading sign bytes.
+    pub fn to_signed_bytes_be(&self) -> Vec<u8> {
+        let limbs = self.magnitude.iter().flat_map(|limb| limb.to_be_bytes());
+        let mut bytes: Vec<u8> = std::iter::once(0).chain(limbs).collect();
+        if self.negative {
+            negate(&mut bytes);
+        }
+        bytes
+    }
+
     fn typed() -> &'static Typed {
         typed!("java.math.BigInteger", &["signum", "mag"])
+    }
+}
+
+/// Negates a big-endian number in two's complement.
+fn negate(bytes: &mut [u8]) {
+    let mut carry = true;
+    for byte in bytes.iter_mut().rev() {
+        (*byte, carry) = (!*byte).overflowing_add(carry.into());
     }
 }
 
@@ -54,7 +89,7 @@ impl From<i128> for BigInteger {
             .rev()
             .map(|index| (absolute >> (32 * index)) as u32)
             .collect();
-        BigInteger::new(value < 0, limbs)
+        BigInteger::from_magnitude(value < 0, limbs)
     }
 }
 
@@ -85,7 +120,7 @@ impl FromStr for BigInteger {
             }
         }
         limbs.reverse();
-        Ok(BigInteger::new(text.starts_with('-'), limbs))
+        Ok(BigInteger::from_magnitude(text.starts_with('-'), limbs))
     }
 }
 
@@ -161,7 +196,7 @@ impl<'de> Decode<'de> for BigInteger {
             }
         }
         d.object_end(head)?;
-        Ok(BigInteger::new(value.negative, value.magnitude))
+        Ok(BigInteger::from_magnitude(value.negative, value.magnitude))
     }
 
     fn absent() -> Option<Self> {

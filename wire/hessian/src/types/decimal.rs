@@ -156,6 +156,45 @@ text_class!(
     JavaClass, "java.lang.Class", "java.lang.Class", "java.lang.Class", "name", |_| true, ""
 );
 
+impl BigDecimal {
+    /// Creates the number `unscaled` / 10^`scale`, formatted as Java does. Returns `None` if
+    /// `unscaled` is not an integer.
+    pub fn from_unscaled(unscaled: &str, scale: i32) -> Option<Self> {
+        let digits = unscaled.strip_prefix('-').unwrap_or(unscaled);
+        let sign = &unscaled[..unscaled.len() - digits.len()];
+        if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+            return None;
+        }
+
+        let exponent = digits.len() as i64 - 1 - i64::from(scale);
+        let text = match usize::try_from(scale) {
+            Ok(0) => unscaled.to_owned(),
+            Ok(scale) if exponent >= -6 => {
+                let padded = "0".repeat((scale + 1).saturating_sub(digits.len())) + digits;
+                let (whole, fraction) = padded.split_at(padded.len() - scale);
+                format!("{sign}{whole}.{fraction}")
+            }
+            _ => {
+                let (first, rest) = digits.split_at(1);
+                let point = if rest.is_empty() { "" } else { "." };
+                format!("{sign}{first}{point}{rest}E{exponent:+}")
+            }
+        };
+        Some(Self(text))
+    }
+
+    /// Returns the digits with their sign, and the scale. Returns `None` if the scale is outside
+    /// Java's range.
+    pub fn to_unscaled(&self) -> Option<(String, i32)> {
+        let (number, exponent) = self.0.split_once(['e', 'E']).unwrap_or((&self.0, "0"));
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        let scale = (fraction.len() as i64).checked_sub(exponent.parse().ok()?)?;
+
+        let unscaled = format!("{}{fraction}", whole.trim_start_matches('+'));
+        Some((unscaled, scale.try_into().ok()?))
+    }
+}
+
 /// Returns whether `new BigDecimal(String)` accepts `text`: digits with at most one decimal point,
 /// and an optional exponent.
 fn is_decimal(text: &str) -> bool {

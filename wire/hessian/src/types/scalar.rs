@@ -53,14 +53,14 @@ primitive!(
     i8,
     "byte",
     "java.lang.Byte",
-    |e, v| e.int(i32::from(v)),
+    |e, v| e.marked_as("java.lang.Byte").int(i32::from(v)),
     |d| narrow(d, "byte")
 );
 primitive!(
     i16,
     "short",
     "java.lang.Short",
-    |e, v| e.int(i32::from(v)),
+    |e, v| e.marked_as("java.lang.Short").int(i32::from(v)),
     |d| narrow(d, "short")
 );
 primitive!(i32, "int", "java.lang.Integer", |e, v| e.int(v), |d| d
@@ -71,7 +71,7 @@ primitive!(
     f32,
     "float",
     "java.lang.Float",
-    |e, v| e.double(f64::from(v)),
+    |e, v| e.marked_as("java.lang.Float").double(f64::from(v)),
     |d| float(d)
 );
 primitive!(f64, "double", "java.lang.Double", |e, v| e.double(v), |d| d
@@ -80,7 +80,9 @@ primitive!(
     char,
     "char",
     "java.lang.Character",
-    |e, v| e.str(v.encode_utf8(&mut [0; 4])),
+    |e, v| e
+        .marked_as("java.lang.Character")
+        .str(v.encode_utf8(&mut [0; 4])),
     |d| character(d)
 );
 

@@ -90,6 +90,16 @@ impl<T> Clone for Shared<T> {
     }
 }
 
+/// Compares the values of strong edges. Weak edges close a cycle, and are all equal.
+impl<T: PartialEq> PartialEq for Shared<T> {
+    fn eq(&self, other: &Self) -> bool {
+        match (&self.0, &other.0) {
+            (Edge::Strong(left), Edge::Strong(right)) => left == right,
+            _ => self.is_weak() && other.is_weak(),
+        }
+    }
+}
+
 impl<T> Deref for SharedRef<T> {
     type Target = T;
 

@@ -27,6 +27,10 @@ impl Encode for Date {
 impl<'de> Decode<'de> for Date {
     #[inline]
     fn decode(d: &mut Decoder<'de>) -> Result<Self> {
+        if d.is_schemaless() {
+            return d.adapt("java.util.Date");
+        }
+
         let start = d.position();
         match d.date_ms() {
             Err(error @ Error::Tag { .. }) => {
@@ -135,6 +139,9 @@ macro_rules! decoded {
         /// Decodes null as the default value.
         impl<'de> Decode<'de> for $rust {
             fn decode(d: &mut Decoder<'de>) -> Result<Self> {
+                if d.is_schemaless() {
+                    return d.adapt(Self::CLASS);
+                }
                 d.read_or_convert(Self::CLASS, $decode)
             }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Arena, Children, NO_NAME, Node, Repr, SEARCHED_MAX, Value, ValueRef, new_id};
+use crate::{Decode, Decoder, Dialect, Encode, Encoder, Limits, Result};
 
 /// Builds a value node by node, which allows shared references and cycles. For plain trees, use the
 /// constructors of [`Value`].
@@ -229,6 +230,12 @@ impl<'a> Builder<'a> {
     }
 }
 
+fn encoded(value: &impl Encode) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    value.encode(&mut Encoder::new(Dialect::Final, &mut bytes));
+    bytes
+}
+
 fn owned(name: &str) -> Cow<'static, [u8]> {
     Cow::Owned(name.as_bytes().to_vec())
 }
@@ -305,6 +312,26 @@ impl<'a> Value<'a> {
             .collect();
         let root = b.object(class, &fields);
         b.finish(root)
+    }
+
+    /// Converts a typed value.
+    ///
+    /// # Errors
+    ///
+    /// The value exceeds the default [`Limits`].
+    pub fn from_typed(typed: &impl Encode) -> Result<Value<'static>> {
+        let bytes = encoded(typed);
+        let mut decoder = Decoder::with(&bytes, Some(Dialect::Final), Limits::default());
+        decoder.value().map(Value::into_owned)
+    }
+
+    /// Converts this value to a Rust type.
+    ///
+    /// # Errors
+    ///
+    /// The value has another type.
+    pub fn to_typed<T: for<'de> Decode<'de>>(&self) -> Result<T> {
+        Decoder::with(&encoded(self), Some(Dialect::Final), Limits::default()).get()
     }
 
     /// Returns the sub-value rooted at `node`, sharing this value's arena. Returns `None` if `node`

@@ -2,7 +2,10 @@
 //! methods. `diwan saga types` extracts it from the application's jar.
 
 pub(crate) mod class;
+mod constants;
+pub(crate) mod initialisers;
 pub(crate) mod jar;
+pub(crate) mod signature;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Mutex, PoisonError};
@@ -59,11 +62,18 @@ impl From<Declaration> for Class {
             methods
                 .entry(method.name)
                 .or_default()
-                .push(method.parameters);
+                .push(method.parameters.iter().map(ToString::to_string).collect());
         }
         Self {
-            extends: declaration.extends.filter(|parent| is_relevant(parent)),
-            fields: declaration.fields.into_iter().collect(),
+            extends: declaration
+                .extends
+                .map(|parent| parent.raw())
+                .filter(|parent| is_relevant(parent)),
+            fields: declaration
+                .fields
+                .into_iter()
+                .map(|(name, declared)| (name, declared.to_string()))
+                .collect(),
             constants: declaration.constants,
             methods,
         }

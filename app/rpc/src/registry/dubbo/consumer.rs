@@ -10,6 +10,7 @@ use serde_json::Value as Json;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::governance::{Governance, RuleFeeds, consumer_parameters};
 use super::metadata::{self, ENDPOINTS, MetadataInfo, REVISION, ServiceInfo};
 use super::store::{Feed, Record, Task, applications};
 use super::{Levels, Shared, Subject, is_of_dubbo};
@@ -40,6 +41,10 @@ pub(super) async fn follow(
             }
         }
         let providers: Arc<[Provider]> = providers.into_values().collect();
+        if providers.iter().any(Provider::prefers_fastjson2) {
+            shared.has_seen_fastjson2.send_replace(true);
+        }
+
         if let Some(list) = lists().get_mut(&subject)
             && (!std::mem::replace(&mut list.is_known, true) || *list.sender.borrow() != providers)
         {
@@ -49,7 +54,9 @@ pub(super) async fn follow(
     let update = async {
         match &subject {
             Subject::Service(name) => {
-                follow_service(&shared, ServiceKey::parse(name), publish).await
+                let governance = lists().get(&subject).map(|list| list.governance.clone());
+                let governance = governance.unwrap_or_default();
+                follow_service(&shared, ServiceKey::parse(name), &governance, publish).await;
             }
             #[cfg(feature = "rest")]
             Subject::Application(name) => {
@@ -92,12 +99,18 @@ pub(super) async fn provider(record: Record) -> Option<Provider> {
         .ok()?
         .next()?;
     let default = Provider::new(addr);
-    Some(Provider {
+    let mut provider = Provider {
         weight: record.get("weight").parse().unwrap_or(default.weight),
         host: record.host,
         attributes: record.parameters,
         ..default
-    })
+    };
+
+    let warmup = provider
+        .dubbo_warmup()
+        .filter(|_| is_of_dubbo(provider.binding()));
+    provider.warmup_until = warmup.and_then(|(start, length)| start.checked_add(length));
+    Some(provider)
 }
 
 fn offers(record: &Record, service: ServiceKey<'_>) -> bool {
@@ -108,12 +121,12 @@ fn offers(record: &Record, service: ServiceKey<'_>) -> bool {
     ) == service
         && Binding::from_scheme(record.get("protocol")).is_some_and(is_of_dubbo)
         && record.get("enabled") != "false"
-        && record.get("disabled") != "true"
 }
 
 async fn follow_service(
     shared: &Shared,
     service: ServiceKey<'_>,
+    governance: &watch::Sender<Governance>,
     publish: impl AsyncFn(Vec<Record>),
 ) {
     let levels = shared.options.levels;
@@ -124,6 +137,8 @@ async fn follow_service(
     // These references keep the metadata in the cache.
     let mut in_use = Vec::new();
     let mut has_published = false;
+    let mut rule_feeds = RuleFeeds::default();
+    let consumer = consumer_parameters(shared, service);
     loop {
         let listed = providers
             .as_mut()
@@ -150,6 +165,17 @@ async fn follow_service(
         round.records.retain(|record| offers(record, service));
         // The first list must not be empty only because a part of the registry has not responded.
         has_published |= !round.records.is_empty() || round.is_complete && !round.has_failed;
+
+        let rules = rule_feeds.current(shared, service, &round.records).await;
+        for record in &mut round.records {
+            rules.apply_overrides(&consumer, record);
+        }
+        round
+            .records
+            .retain(|record| record.get("disabled") != "true");
+        let consumer = consumer.clone();
+        governance.send_replace(Governance { rules, consumer });
+
         if has_published {
             publish(round.records).await;
         }
@@ -161,6 +187,7 @@ async fn follow_service(
             .map(|feed| feed.changed());
         let mut changes: Vec<Task<'_, ()>> = feeds
             .chain(mapping.as_mut().map(|feed| feed.changed()))
+            .chain(rule_feeds.changes())
             .collect();
         let any = poll_fn(|cx| {
             let has_changed = changes
@@ -226,8 +253,11 @@ impl Round {
                 .values()
                 .filter(|service| service.name == interface)
             {
-                self.records
-                    .extend(instances.iter().map(|instance| record(instance, service)));
+                self.records.extend(
+                    instances
+                        .iter()
+                        .map(|instance| record(application, instance, service)),
+                );
             }
             self.metadata.push(metadata);
         }
@@ -264,7 +294,7 @@ async fn metadata_of(
 }
 
 /// Returns the entry that a service of an instance would have at the interface level.
-fn record(instance: &Record, service: &ServiceInfo) -> Record {
+fn record(application: &str, instance: &Record, service: &ServiceInfo) -> Record {
     let endpoint = || {
         let endpoints: Vec<Json> = serde_json::from_str(instance.get(ENDPOINTS)).ok()?;
         let endpoint = endpoints
@@ -280,6 +310,12 @@ fn record(instance: &Record, service: &ServiceInfo) -> Record {
     let own = own
         .into_iter()
         .filter_map(|(key, value)| Some((key.to_owned(), value?.clone())));
+    // Some parameters, such as the start time, belong to the instance. Its weight is Nacos' own.
+    let mut parameters = instance.parameters.clone();
+    parameters.retain(|key, _| ![REVISION, "weight"].contains(&&**key));
+    parameters.insert("application".to_owned(), application.to_owned());
+    parameters.extend(service.params.clone().into_iter().chain(own));
+
     Record {
         host: instance.host.clone(),
         port: u16::try_from(service.port)
@@ -287,6 +323,6 @@ fn record(instance: &Record, service: &ServiceInfo) -> Record {
             .filter(|port| *port > 0)
             .or_else(endpoint)
             .unwrap_or(instance.port),
-        parameters: service.params.clone().into_iter().chain(own).collect(),
+        parameters,
     }
 }

@@ -7,11 +7,14 @@
 //! Source: `apache/dubbo:dubbo-registry` and `dubbo-metadata`.
 
 mod consumer;
+mod governance;
 mod metadata;
 #[cfg(feature = "nacos")]
 mod nacos;
 mod provider;
+mod rules;
 mod session;
+mod settings;
 mod store;
 mod zookeeper;
 
@@ -23,11 +26,13 @@ use diwan_net::Workers;
 use tokio::sync::watch;
 
 use super::{Announcement, ZooKeeper};
-use crate::client::{Discovery, Provider};
+use crate::client::{Discovery, Provider, Routing};
 use crate::server::Published;
 use crate::{Binding, ServerBuilder, SetupError};
+use governance::{DubboRouter, Governance};
 use metadata::MetadataService;
-use store::Store;
+pub use settings::DubboSettings;
+use store::{Parameters, Store};
 
 /// The levels of discovery in which a [`DubboRegistry`] takes part.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -75,7 +80,11 @@ impl DubboOptions {
 ///
 /// It is cheap to clone, and keeps running as long as a consumer or a server needs it.
 #[derive(Clone)]
-pub struct DubboRegistry(Arc<Shared>);
+pub struct DubboRegistry {
+    shared: Arc<Shared>,
+    /// The parameters of the consumers that use this handle.
+    parameters: Arc<Parameters>,
+}
 
 struct Shared {
     store: Box<dyn Store>,
@@ -85,6 +94,8 @@ struct Shared {
     lists: Mutex<HashMap<Subject, List>>,
     exported: provider::Exports,
     metadata: metadata::Cache,
+    /// Whether a provider that this process calls has asked for fastjson2.
+    has_seen_fastjson2: watch::Sender<bool>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -98,6 +109,7 @@ enum Subject {
 
 struct List {
     sender: watch::Sender<Arc<[Provider]>>,
+    governance: watch::Sender<Governance>,
     is_known: bool,
 }
 
@@ -155,14 +167,28 @@ impl DubboRegistry {
             addr: url.clone(),
             error,
         })?;
-        Ok(Self(Arc::new(Shared {
+        let shared = Arc::new(Shared {
             store: store(workers),
             options,
             workers,
             lists: Mutex::default(),
             exported: provider::Exports::default(),
             metadata: metadata::Cache::default(),
-        })))
+            has_seen_fastjson2: watch::Sender::default(),
+        });
+        Ok(Self {
+            shared,
+            parameters: Arc::default(),
+        })
+    }
+
+    /// Returns a handle whose consumers have these parameters. `dubbo.tag` and `dubbo.force.tag`
+    /// apply to all their calls, and condition rules can test any parameter.
+    pub fn with_parameters(&self, parameters: impl IntoIterator<Item = (String, String)>) -> Self {
+        Self {
+            shared: self.shared.clone(),
+            parameters: Arc::new(parameters.into_iter().collect()),
+        }
     }
 
     /// Returns a discovery of HTTP applications, such as those of Spring Cloud. A consumer's
@@ -173,15 +199,20 @@ impl DubboRegistry {
     }
 
     fn follow(&self, subject: Subject) -> watch::Receiver<Arc<[Provider]>> {
-        let mut lists = self.0.lists.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lists = self
+            .shared
+            .lists
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let list = lists.entry(subject.clone()).or_insert_with(|| {
-            let (shared, sender) = (self.0.clone(), watch::Sender::default());
+            let (shared, sender) = (self.shared.clone(), watch::Sender::default());
             let unused = sender.clone();
-            self.0
+            self.shared
                 .workers
                 .spawn(0, move || consumer::follow(shared, subject, unused));
             List {
                 sender,
+                governance: watch::Sender::default(),
                 is_known: false,
             }
         });
@@ -203,7 +234,20 @@ impl Discovery for DubboRegistry {
     }
 
     fn first_list_timeout(&self) -> Option<Duration> {
-        Some(self.0.options.first_list_timeout)
+        Some(self.shared.options.first_list_timeout)
+    }
+
+    fn routing(&self, service: &str) -> Option<Routing> {
+        let lists = self
+            .shared
+            .lists
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let list = lists.get(&Subject::Service(service.to_owned()))?;
+        Some(Routing(Arc::new(DubboRouter {
+            governance: list.governance.subscribe(),
+            parameters: self.parameters.clone(),
+        })))
     }
 }
 
@@ -227,7 +271,7 @@ impl ServerBuilder {
     /// service is registered once its health checks pass, and deregistered when
     /// [`Server::stop`](crate::Server::stop) begins.
     pub fn register_dubbo(mut self, registry: &DubboRegistry, announcement: Announcement) -> Self {
-        let options = &registry.0.options;
+        let options = &registry.shared.options;
         if options.levels != Levels::Interface {
             self = self.publish_internal(
                 Published::from(MetadataService(options.application.clone()))

@@ -9,6 +9,7 @@ use super::store::{Feed, Guard, Record, Store, Task, extended, feed};
 use crate::binding::ServiceKey;
 
 const MAPPING_GROUP: &str = "mapping";
+const RULE_GROUP: &str = "dubbo";
 
 pub(super) struct NacosStore {
     pub(super) client: NacosClient,
@@ -38,6 +39,12 @@ impl NacosStore {
                 usable.map(record).collect()
             },
         )
+    }
+
+    fn follow_text(&self, key: Key) -> Box<dyn Feed<String>> {
+        feed(self.client.subscribe_config(key), |content| {
+            content.as_deref().unwrap_or_default().to_owned()
+        })
     }
 
     fn register(&self, key: Key, record: Record) -> Guard {
@@ -90,12 +97,11 @@ impl Store for NacosStore {
     }
 
     fn mapping(&self, interface: &str) -> Box<dyn Feed<String>> {
-        let content = self
-            .client
-            .subscribe_config(Key::new(MAPPING_GROUP, interface));
-        feed(content, |content| {
-            content.as_deref().unwrap_or_default().to_owned()
-        })
+        self.follow_text(Key::new(MAPPING_GROUP, interface))
+    }
+
+    fn rule(&self, key: &str) -> Box<dyn Feed<String>> {
+        self.follow_text(Key::new(RULE_GROUP, key))
     }
 
     fn register_provider(&self, service: ServiceKey<'_>, provider: Record) -> Guard {

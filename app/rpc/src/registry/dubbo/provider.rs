@@ -1,6 +1,7 @@
 //! The registration of a server's services.
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,6 +26,8 @@ const MAPPING_BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Durati
 /// Interval at which a mapping is checked. It is lost if the registry loses its data.
 const MAPPING_INTERVAL: Duration = Duration::from_secs(60);
 
+const PREFERENCE: &str = "prefer.serialization";
+
 type Address = (String, u16);
 
 /// The application-level entry of each server, by its address.
@@ -34,6 +37,8 @@ pub(super) struct Exports(Mutex<BTreeMap<Address, Export>>);
 #[derive(Default)]
 struct Export {
     services: BTreeMap<String, ServiceInfo>,
+    /// The time of the first registration, at which the warm-up starts.
+    start_ms: Option<u64>,
     /// Keeps the instance registered and its metadata available.
     current: Option<(Guard, Arc<MetadataInfo>)>,
 }
@@ -71,6 +76,10 @@ impl Shared {
         let parameters = [
             (REVISION, revision),
             (STORAGE, "local".to_owned()),
+            (
+                "timestamp",
+                export.start_ms.get_or_insert_with(unix_ms).to_string(),
+            ),
             (SERVICE_URL, url.to_string()),
             (
                 ENDPOINTS,
@@ -101,7 +110,6 @@ impl Shared {
             ("side", "provider"),
             ("dubbo", "2.0.2"),
             ("serialization", "hessian2"),
-            ("prefer.serialization", "hessian2"),
             ("weight", &announcement.weight.to_string()),
             ("timeout", &announcement.timeout.map(ms).unwrap_or_default()),
             // Dubbo's default is ten minutes.
@@ -155,94 +163,172 @@ impl Registrar for DubboRegistry {
     fn list(
         &self,
         service: &str,
+        has_fastjson2: bool,
         announcement: &Announcement,
         addr: SocketAddr,
     ) -> Result<Box<dyn Listed>, SetupError> {
-        let (shared, key) = (&self.0, ServiceKey::parse(service));
-        let address = announcement.place(addr, &shared.store.address())?;
-        let (parameters, protocol) = (
-            shared.parameters(key, announcement),
-            shared.options.binding.scheme(),
-        );
-        let mut listed = ListedService {
-            shared: shared.clone(),
-            address: address.clone(),
-            _provider: None,
-            export: None,
+        let shared = &self.shared;
+        let mut parameters = shared.parameters(ServiceKey::parse(service), announcement);
+        let follows_peers = has_fastjson2 && !parameters.contains_key(PREFERENCE);
+        let accepted = if has_fastjson2 {
+            "hessian2,fastjson2"
+        } else {
+            "hessian2"
         };
-        if shared.options.levels != Levels::Application {
+        parameters
+            .entry(PREFERENCE.to_owned())
+            .or_insert(accepted.to_owned());
+
+        let entry = Arc::new(ServiceEntry {
+            shared: shared.clone(),
+            service: service.to_owned(),
+            address: announcement.place(addr, &shared.store.address())?,
+            start_ms: unix_ms(),
+            registration: Mutex::new(Some(None)),
+        });
+        entry.register(parameters.clone());
+
+        let (running, stopped) = oneshot::channel::<()>();
+        let maintained = entry.clone();
+        shared.workers.spawn(0, move || async move {
+            tokio::select! {
+                _ = stopped => {}
+                () = maintained.follow_peers(parameters), if follows_peers => {}
+                () = maintained.keep_mapping() => {}
+            }
+        });
+        Ok(Box::new(ListedService {
+            entry,
+            _running: running,
+        }))
+    }
+}
+
+/// The entries of one service at both levels.
+struct ServiceEntry {
+    shared: Arc<Shared>,
+    service: String,
+    address: Address,
+    start_ms: u64,
+    /// The interface-level entry, if there is one. The outer `None` means that the service has been
+    /// deregistered.
+    registration: Mutex<Option<Option<Guard>>>,
+}
+
+impl ServiceEntry {
+    fn key(&self) -> ServiceKey<'_> {
+        ServiceKey::parse(&self.service)
+    }
+
+    /// Returns `[group/]interface[:version]:protocol`, by which Java looks a service up.
+    fn metadata_name(&self) -> String {
+        let key = self.key();
+        let group = if key.group.is_empty() {
+            String::new()
+        } else {
+            format!("{}/", key.group)
+        };
+        let version = key
+            .version
+            .map(|version| format!(":{version}"))
+            .unwrap_or_default();
+        format!(
+            "{group}{}{version}:{}",
+            key.interface, self.shared.options.binding
+        )
+    }
+
+    /// Registers the service, or replaces its parameters.
+    fn register(&self, parameters: Parameters) {
+        let mut registration = self
+            .registration
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let Some(guard) = &mut *registration else {
+            return;
+        };
+        let key = self.key();
+        let options = &self.shared.options;
+
+        if options.levels != Levels::Application {
             let more = [
-                ("protocol", protocol),
+                ("protocol", options.binding.scheme()),
                 ("path", key.interface),
                 ("category", "providers"),
-                ("timestamp", &unix_ms().to_string()),
+                ("timestamp", &self.start_ms.to_string()),
             ];
             let more = more.map(|(key, value)| (key.to_owned(), value.to_owned()));
-            let (host, port) = address.clone();
-            let parameters = parameters.clone().into_iter().chain(more).collect();
-            listed._provider = Some(shared.store.register_provider(
-                key,
-                Record {
-                    host,
-                    port,
-                    parameters,
-                },
-            ));
+            let record = Record {
+                host: self.address.0.clone(),
+                port: self.address.1,
+                parameters: parameters.clone().into_iter().chain(more).collect(),
+            };
+            *guard = Some(self.shared.store.register_provider(key, record));
         }
-        if shared.options.levels != Levels::Interface {
+
+        if options.levels != Levels::Interface {
             let info = ServiceInfo {
                 name: key.interface.to_owned(),
                 group: Some(key.group.to_owned()).filter(|group| !group.is_empty()),
                 version: key.version.map(str::to_owned),
-                protocol: protocol.to_owned(),
-                port: address.1.into(),
+                protocol: options.binding.scheme().to_owned(),
+                port: self.address.1.into(),
                 path: key.interface.to_owned(),
                 params: parameters,
             };
-            // Java looks a service up by `[group/]interface[:version]:protocol`.
-            let group = info
-                .group
-                .as_ref()
-                .map(|group| format!("{group}/"))
-                .unwrap_or_default();
-            let version = key
-                .version
-                .map(|version| format!(":{version}"))
-                .unwrap_or_default();
-            let name = format!("{group}{}{version}:{protocol}", key.interface);
-            shared.export(&address, |services| {
-                drop(services.insert(name.clone(), info))
-            });
-            let (running, stopped) = oneshot::channel::<()>();
-            let (mapper, interface) = (shared.clone(), key.interface.to_owned());
-            shared.workers.spawn(0, move || async move {
-                tokio::select! {
-                    _ = stopped => {}
-                    () = mapper.keep_mapping(&interface) => {}
-                }
-            });
-            listed.export = Some((name, running));
+            let insert =
+                |services: &mut BTreeMap<_, _>| drop(services.insert(self.metadata_name(), info));
+            self.shared.export(&self.address, insert);
         }
-        Ok(Box::new(listed))
+    }
+
+    fn deregister(&self) {
+        let mut registration = self
+            .registration
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        *registration = None;
+        self.shared.export(&self.address, |services| {
+            drop(services.remove(&self.metadata_name()))
+        });
+    }
+
+    /// Asks consumers for fastjson2 once a Java provider that this process calls does so. Hessian is
+    /// more exact, but that of Dubbo 3.2 fails on ordinary values of the JDK.
+    async fn follow_peers(&self, mut parameters: Parameters) {
+        let mut has_seen = self.shared.has_seen_fastjson2.subscribe();
+        if has_seen.wait_for(|has_seen| *has_seen).await.is_ok() {
+            tracing::info!(
+                service = self.service,
+                "preferring fastjson2, as the Java providers do"
+            );
+            parameters.insert(PREFERENCE.to_owned(), "fastjson2,hessian2".to_owned());
+            self.register(parameters);
+        }
+        pending().await
+    }
+
+    async fn keep_mapping(&self) {
+        if self.shared.options.levels != Levels::Interface {
+            self.shared.keep_mapping(self.key().interface).await;
+        }
+        pending().await
     }
 }
 
 struct ListedService {
-    shared: Arc<Shared>,
-    address: Address,
-    /// The interface-level entry.
-    _provider: Option<Guard>,
-    /// The name of the service in the metadata, and the handle of the task that keeps its mapping.
-    export: Option<(String, oneshot::Sender<()>)>,
+    entry: Arc<ServiceEntry>,
+    /// Keeps the task that maintains the entry running.
+    _running: oneshot::Sender<()>,
 }
 
 impl Listed for ListedService {
     fn place(&self) -> Address {
-        self.address.clone()
+        self.entry.address.clone()
     }
 
     fn end(self: Box<Self>) -> Pin<Box<dyn Future<Output = bool> + Send>> {
-        let shared = self.shared.clone();
+        let shared = self.entry.shared.clone();
         drop(self);
         Box::pin(async move {
             on_worker(move || async move { shared.store.flush().await })
@@ -254,9 +340,6 @@ impl Listed for ListedService {
 
 impl Drop for ListedService {
     fn drop(&mut self) {
-        if let Some((name, _)) = &self.export {
-            self.shared
-                .export(&self.address, |services| drop(services.remove(name)));
-        }
+        self.entry.deregister();
     }
 }

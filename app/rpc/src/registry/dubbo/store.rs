@@ -67,6 +67,8 @@ pub(super) trait Store: Send + Sync {
     fn instances(&self, application: &str) -> Box<dyn Feed<Vec<Record>>>;
     /// Follows the comma-separated names of the applications that provide an interface.
     fn mapping(&self, interface: &str) -> Box<dyn Feed<String>>;
+    /// Follows the text of a traffic rule, which is empty if there is none.
+    fn rule(&self, key: &str) -> Box<dyn Feed<String>>;
     fn register_provider(&self, service: ServiceKey<'_>, provider: Record) -> Guard;
     /// Registers an instance, replacing an earlier one with the same address.
     fn register_instance(&self, application: &str, instance: Record) -> Guard;

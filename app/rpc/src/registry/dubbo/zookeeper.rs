@@ -44,6 +44,15 @@ impl ZooKeeperStore {
         format!("{}/dubbo/mapping/{interface}", self.root)
     }
 
+    fn follow_text(&self, path: String) -> Box<dyn Feed<String>> {
+        feed(self.session.watch(path, View::Data), |nodes: &Nodes| {
+            nodes
+                .values()
+                .map(|data| String::from_utf8_lossy(data))
+                .collect()
+        })
+    }
+
     /// Returns the data and the version of a node, or `None` if it does not exist.
     async fn read(&self, path: String) -> Result<Option<(String, i32)>, String> {
         match self
@@ -121,13 +130,11 @@ impl Store for ZooKeeperStore {
     }
 
     fn mapping(&self, interface: &str) -> Box<dyn Feed<String>> {
-        let node = self.session.watch(self.mapping_path(interface), View::Data);
-        feed(node, |nodes: &Nodes| {
-            nodes
-                .values()
-                .map(|data| String::from_utf8_lossy(data))
-                .collect()
-        })
+        self.follow_text(self.mapping_path(interface))
+    }
+
+    fn rule(&self, key: &str) -> Box<dyn Feed<String>> {
+        self.follow_text(format!("{}/dubbo/config/dubbo/{key}", self.root))
     }
 
     fn register_provider(&self, service: ServiceKey<'_>, provider: Record) -> Guard {

@@ -1,0 +1,140 @@
+//! The rules with which Dubbo's operators steer traffic: tags, conditions and overrides.
+//!
+//! Each rule is a YAML document in the registry's configuration store. This module parses and
+//! evaluates them without I/O (`apache/dubbo:dubbo-cluster/src/main/java/org/apache/dubbo/rpc/cluster`).
+
+mod conditions;
+mod matching;
+mod overrides;
+mod tags;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use diwan_document::{Node, Value};
+
+use super::store::{Parameters, Record};
+use crate::client::{Candidates, RoutedCall};
+use conditions::ConditionRule;
+use overrides::OverrideRule;
+use tags::TagRule;
+
+pub(super) const TAGS: &str = ".tag-router";
+pub(super) const CONDITIONS: &str = ".condition-router";
+pub(super) const OVERRIDES: &str = ".configurators";
+/// Maximum size of a rule.
+const RULE_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {problem}")]
+pub(super) struct RuleError {
+    line: u32,
+    problem: String,
+}
+
+impl RuleError {
+    fn at(node: &Node, problem: impl Into<String>) -> Self {
+        Self {
+            line: node.line,
+            problem: problem.into(),
+        }
+    }
+}
+
+pub(super) enum Rule {
+    Tags(TagRule),
+    Conditions(ConditionRule),
+    Overrides(OverrideRule),
+}
+
+impl Rule {
+    /// Parses the rule that is stored under `key`. Returns `None` if it is empty or disabled.
+    pub(super) fn parse(key: &str, text: &str) -> Result<Option<Self>, RuleError> {
+        if text.trim().is_empty() {
+            return Ok(None);
+        }
+        if text.len() > RULE_BYTES_MAX {
+            let problem = format!("the rule exceeds {RULE_BYTES_MAX} bytes");
+            return Err(RuleError { line: 1, problem });
+        }
+
+        let root = diwan_document::parse(text, true).map_err(|malformed| RuleError {
+            line: malformed.line,
+            problem: malformed.problem,
+        })?;
+        if !matches!(root.value, Value::Map(_)) {
+            return Err(RuleError::at(&root, "expected a YAML object"));
+        }
+
+        // The items of an override rule have their own switches.
+        if let Some(owner) = key.strip_suffix(OVERRIDES) {
+            return Ok(Some(Self::Overrides(OverrideRule::parse(owner, &root)?)));
+        }
+        Ok(match key {
+            _ if !flag(&root, "enabled").unwrap_or(true) => None,
+            _ if key.ends_with(TAGS) => Some(Self::Tags(TagRule::parse(&root)?)),
+            _ => Some(Self::Conditions(ConditionRule::parse(&root)?)),
+        })
+    }
+}
+
+/// The rules of one service, in the order in which they apply.
+#[derive(Default)]
+pub(super) struct Rules(pub(super) Vec<Arc<Rule>>);
+
+impl Rules {
+    /// Removes the providers that a call must not use. `consumer` has the caller's parameters.
+    pub(super) fn route(
+        &self,
+        consumer: &Parameters,
+        call: &RoutedCall<'_>,
+        candidates: &mut Candidates<'_>,
+    ) {
+        let tag_rule = self.0.iter().find_map(|rule| match &**rule {
+            Rule::Tags(rule) => Some(rule),
+            _ => None,
+        });
+        tags::route(tag_rule, consumer, call, candidates);
+
+        for rule in &self.0 {
+            if let Rule::Conditions(rule) = &**rule {
+                rule.route(consumer, call, candidates);
+            }
+        }
+    }
+
+    /// Sets the parameters of a provider that the rules override.
+    pub(super) fn apply_overrides(&self, consumer: &Parameters, provider: &mut Record) {
+        for rule in &self.0 {
+            if let Rule::Overrides(rule) = &**rule {
+                rule.apply(consumer, provider);
+            }
+        }
+    }
+}
+
+/// Returns a scalar as Java's `String.valueOf` does.
+fn scalar(node: &Node) -> Option<String> {
+    match &node.value {
+        Value::Text(text) | Value::Number(text) => Some(text.clone()),
+        Value::Bool(flag) => Some(flag.to_string()),
+        _ => None,
+    }
+}
+
+fn text(node: &Node, key: &str) -> Option<String> {
+    scalar(node.get(key)?)
+}
+
+fn flag(node: &Node, key: &str) -> Option<bool> {
+    text(node, key).map(|text| text.eq_ignore_ascii_case("true"))
+}
+
+fn items<'n>(node: &'n Node, key: &str) -> &'n [Node] {
+    node.get(key).map_or(&[], Node::items)
+}
+
+fn texts(node: &Node, key: &str) -> Vec<String> {
+    items(node, key).iter().filter_map(scalar).collect()
+}

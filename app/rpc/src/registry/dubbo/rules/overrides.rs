@@ -1,0 +1,167 @@
+//! Override rules, which change the parameters of providers
+//! (`apache/dubbo:dubbo-cluster/.../configurator/{AbstractConfigurator,parser/ConfigParser}.java`).
+
+use diwan_document::{Node, Value};
+
+use super::matching::{ANY_HOST, ParameterMatch, StringMatch, matches_address, matches_glob};
+use super::{Parameters, Record, RuleError, flag, items, scalar, text, texts};
+use crate::client::OVERRIDE_PREFIX;
+
+/// The parameters that identify a provider, which no rule changes.
+const FIXED: [&str; 6] = [
+    "application",
+    "enabled",
+    "group",
+    "protocol",
+    "side",
+    "version",
+];
+
+pub(in super::super) struct OverrideRule {
+    /// The application to whose side the rule applies. It is `None` for the rule of a service.
+    application: Option<String>,
+    items: Vec<Item>,
+}
+
+struct Item {
+    is_for_consumer: bool,
+    /// The hosts of that side. An empty list admits every value, as do the following ones.
+    addresses: Vec<String>,
+    provider_addresses: Vec<String>,
+    applications: Vec<StringMatch>,
+    services: Vec<StringMatch>,
+    condition: ParameterMatch,
+    parameters: Parameters,
+}
+
+impl Item {
+    fn parse(node: &Node) -> Result<Self, RuleError> {
+        let Some(Value::Map(entries)) = node.get("parameters").map(|it| &it.value) else {
+            return Err(RuleError::at(node, "expected `parameters`"));
+        };
+        let parameters = entries
+            .iter()
+            .filter_map(|entry| Some((entry.key.clone(), scalar(&entry.node)?)));
+
+        // Version 2.7 has lists in the item, and version 3 has conditions under `match`.
+        let condition = node.get("match");
+        let addresses = |list: &str, key: &str| {
+            let address = condition.and_then(|it| it.get(key));
+            let pattern = ["cird", "wildcard", "exact"]
+                .iter()
+                .find_map(|kind| text(address?, kind));
+            texts(node, list).into_iter().chain(pattern).collect()
+        };
+        let names = |list: &str, key: &str| {
+            let exact = texts(node, list).into_iter();
+            let exact = exact.map(|name| {
+                Ok(if name == "*" {
+                    StringMatch::Any
+                } else {
+                    StringMatch::Exact(name)
+                })
+            });
+            let alternatives = condition
+                .and_then(|it| it.get(key))
+                .map_or(&[][..], |it| items(it, "oneof"));
+            exact
+                .chain(alternatives.iter().map(StringMatch::parse))
+                .collect::<Result<Vec<_>, _>>()
+        };
+
+        Ok(Self {
+            is_for_consumer: match text(node, "side").as_deref() {
+                Some(side @ ("consumer" | "provider")) => side == "consumer",
+                _ => return Err(RuleError::at(node, "`side` must be consumer or provider")),
+            },
+            addresses: addresses("addresses", "address"),
+            provider_addresses: addresses("providerAddresses", "providerAddress"),
+            applications: names("applications", "app")?,
+            services: names("services", "service")?,
+            condition: condition
+                .map(|it| ParameterMatch::parse(it, "param"))
+                .transpose()?
+                .unwrap_or_default(),
+            parameters: parameters
+                .filter(|(key, _)| !FIXED.contains(&&**key))
+                .collect(),
+        })
+    }
+
+    fn applies(&self, owner: Option<&str>, consumer: &Parameters, provider: &Record) -> bool {
+        let own = |key: &str| consumer.get(key).map_or("", String::as_str);
+        let (application, host, port) = if self.is_for_consumer {
+            (own("application"), own("host"), 0)
+        } else {
+            (provider.get("application"), &*provider.host, provider.port)
+        };
+
+        let admits_name = |names: &[StringMatch], name: &str| {
+            names.is_empty() || names.iter().any(|wanted| wanted.matches(Some(name)))
+        };
+        let admits_address = |patterns: &[String], host: &str, port: u16| {
+            let matches = |pattern: &String| {
+                matches_address(pattern, host, port) || matches_glob(pattern, host)
+            };
+            patterns.is_empty() || patterns.iter().any(matches)
+        };
+        let parameter = |key: &str| {
+            consumer
+                .get(key)
+                .filter(|_| self.is_for_consumer)
+                .or(provider.parameters.get(key))
+        };
+
+        owner.is_none_or(|owner| owner == application)
+            && admits_name(&self.applications, application)
+            && admits_name(&self.services, &service_key(consumer))
+            && admits_address(&self.addresses, host, port)
+            && admits_address(&self.provider_addresses, &provider.host, provider.port)
+            && self.condition.matches(parameter)
+    }
+}
+
+/// Returns `[group/]interface[:version]`.
+fn service_key(consumer: &Parameters) -> String {
+    let [group, interface, version] =
+        ["group", "interface", "version"].map(|key| consumer.get(key));
+    let group = group.map(|group| format!("{group}/")).unwrap_or_default();
+    let version = version
+        .map(|version| format!(":{version}"))
+        .unwrap_or_default();
+    format!("{group}{}{version}", interface.map_or("", String::as_str))
+}
+
+impl OverrideRule {
+    /// Parses the rule of `owner`, which is an application or `interface:version:group`.
+    pub(super) fn parse(owner: &str, root: &Node) -> Result<Self, RuleError> {
+        let is_enabled = |item: &&Node| {
+            let has_own_switch = text(item, "type").is_some_and(|kind| kind != "general");
+            flag(if has_own_switch { item } else { root }, "enabled").unwrap_or(true)
+        };
+        let enabled = items(root, "configs").iter().filter(is_enabled);
+        let mut items = enabled.map(Item::parse).collect::<Result<Vec<_>, _>>()?;
+
+        // An item for particular hosts takes precedence.
+        items.sort_by_key(|item| item.addresses.iter().any(|it| !it.starts_with(ANY_HOST)));
+        let application = (!owner.contains(':')).then(|| owner.to_owned());
+        Ok(Self { application, items })
+    }
+
+    pub(super) fn apply(&self, consumer: &Parameters, provider: &mut Record) {
+        for item in &self.items {
+            if !item.applies(self.application.as_deref(), consumer, provider) {
+                continue;
+            }
+
+            for (key, value) in &item.parameters {
+                provider.parameters.insert(key.clone(), value.clone());
+                if item.is_for_consumer && key.ends_with("timeout") {
+                    provider
+                        .parameters
+                        .insert(format!("{OVERRIDE_PREFIX}{key}"), value.clone());
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,46 @@
+<?xml version="1.0" encoding="UTF-8"?>
+<!-- Each profile is one class path. ../setup copies them to target/ and compiles the sources. -->
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>com.diwan.interop</groupId>
+  <artifactId>interop-facade</artifactId>
+  <version>1</version>
+  <packaging>pom</packaging>
+  <dependencies>
+    <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>1.7.36</version></dependency>
+  </dependencies>
+  <profiles>
+    <profile>
+      <id>libraries</id>
+      <dependencies>
+        <dependency><groupId>com.alibaba.cola</groupId><artifactId>cola-component-dto</artifactId><version>4.3.2</version></dependency>
+        <dependency><groupId>com.github.pagehelper</groupId><artifactId>pagehelper</artifactId><version>5.3.3</version></dependency>
+        <dependency><groupId>com.baomidou</groupId><artifactId>mybatis-plus-extension</artifactId><version>3.5.5</version></dependency>
+      </dependencies>
+    </profile>
+    <profile>
+      <id>dubbo-2.7</id>
+      <dependencies>
+        <dependency><groupId>org.apache.dubbo</groupId><artifactId>dubbo</artifactId><version>2.7.23</version></dependency>
+        <dependency><groupId>com.alibaba.nacos</groupId><artifactId>nacos-client</artifactId><version>2.3.2</version></dependency>
+        <dependency><groupId>com.google.guava</groupId><artifactId>guava</artifactId><version>32.1.3-jre</version></dependency>
+      </dependencies>
+    </profile>
+    <profile>
+      <id>dubbo-3.2</id>
+      <dependencies>
+        <dependency><groupId>org.apache.dubbo</groupId><artifactId>dubbo</artifactId><version>3.2.16</version></dependency>
+        <dependency><groupId>com.alibaba.nacos</groupId><artifactId>nacos-client</artifactId><version>2.3.2</version></dependency>
+        <dependency><groupId>com.google.protobuf</groupId><artifactId>protobuf-java</artifactId><version>3.25.5</version></dependency>
+      </dependencies>
+    </profile>
+    <profile>
+      <id>dubbo-3.3</id>
+      <dependencies>
+        <dependency><groupId>org.apache.dubbo</groupId><artifactId>dubbo</artifactId><version>3.3.6</version></dependency>
+        <dependency><groupId>com.alibaba.nacos</groupId><artifactId>nacos-client</artifactId><version>2.5.2</version></dependency>
+        <dependency><groupId>com.google.protobuf</groupId><artifactId>protobuf-java</artifactId><version>3.25.5</version></dependency>
+      </dependencies>
+    </profile>
+  </profiles>
+</project>

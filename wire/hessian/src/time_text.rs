@@ -1,0 +1,420 @@
+//! Conversion between ISO 8601 strings and `java.time` values, which Hessian encodes as handle
+//! objects (`sofastack/sofa-hessian:src/main/java/com/caucho/hessian/io/java8`).
+
+use std::fmt::Write;
+
+use diwan_calendar::Date;
+
+use crate::{Value, ValueRef};
+
+/// JSON marker key, Java class and Hessian handle class of each `java.time` type.
+const CLASSES: [(&str, &str, &str); 14] = [
+    ("$localDate", "java.time.LocalDate", "LocalDateHandle"),
+    ("$localTime", "java.time.LocalTime", "LocalTimeHandle"),
+    (
+        "$localDateTime",
+        "java.time.LocalDateTime",
+        "LocalDateTimeHandle",
+    ),
+    ("$instant", "java.time.Instant", "InstantHandle"),
+    (
+        "$offsetDateTime",
+        "java.time.OffsetDateTime",
+        "OffsetDateTimeHandle",
+    ),
+    ("$offsetTime", "java.time.OffsetTime", "OffsetTimeHandle"),
+    (
+        "$zonedDateTime",
+        "java.time.ZonedDateTime",
+        "ZonedDateTimeHandle",
+    ),
+    ("$duration", "java.time.Duration", "DurationHandle"),
+    ("$period", "java.time.Period", "PeriodHandle"),
+    ("$year", "java.time.Year", "YearHandle"),
+    ("$yearMonth", "java.time.YearMonth", "YearMonthHandle"),
+    ("$monthDay", "java.time.MonthDay", "MonthDayHandle"),
+    ("$zoneId", "java.time.ZoneId", "ZoneIdHandle"),
+    ("$zoneOffset", "java.time.ZoneOffset", "ZoneOffsetHandle"),
+];
+const SECOND_NS: i128 = 1_000_000_000;
+const PACKAGE: &str = "com.caucho.hessian.io.java8.";
+
+/// Returns the Java class of a marker key such as `$localDate`.
+pub fn class_of(key: &str) -> Option<&'static str> {
+    let found = CLASSES.iter().find(|(known, ..)| *known == key);
+    found.map(|(_, class, _)| *class)
+}
+
+/// Converts a handle to its marker key and ISO 8601 string.
+pub fn from_handle(class: &str, of: ValueRef<'_>) -> Option<(&'static str, String)> {
+    // Dubbo has the same classes in its own package.
+    let class = class.strip_prefix("com.alibaba.").unwrap_or(class);
+    let handle = class.strip_prefix(PACKAGE)?;
+    let (key, ..) = CLASSES.iter().find(|(_, _, known)| *known == handle)?;
+    Some((key, text(handle, of)?))
+}
+
+fn text(handle: &str, of: ValueRef<'_>) -> Option<String> {
+    let number = |name: &str| of.get(name)?.as_i64();
+    let inner = |name: &str, handle: &str| text(handle, of.get(name)?);
+    Some(match handle {
+        "LocalDateHandle" => {
+            let (month, day) = (number("month")?, number("day")?);
+            format!("{:04}-{month:02}-{day:02}", number("year")?)
+        }
+        "LocalTimeHandle" => {
+            let (second, nano) = (number("second")?, number("nano")?);
+            let mut text = format!("{:02}:{:02}", number("hour")?, number("minute")?);
+            if second != 0 || nano != 0 {
+                let _ = write!(text, ":{second:02}{}", fraction(nano));
+            }
+            text
+        }
+        "LocalDateTimeHandle" => {
+            let time = inner("time", "LocalTimeHandle")?;
+            inner("date", "LocalDateHandle")? + "T" + &time
+        }
+        "InstantHandle" => {
+            let seconds = number("seconds")?;
+            let (date, of_day) = (
+                Date::from_unix_days(seconds.div_euclid(86_400)),
+                seconds.rem_euclid(86_400),
+            );
+            let (hour, minute, second) = (of_day / 3_600, of_day / 60 % 60, of_day % 60);
+            let fraction = fraction(number("nanos")?);
+            format!("{date}T{hour:02}:{minute:02}:{second:02}{fraction}Z")
+        }
+        "OffsetDateTimeHandle" | "ZonedDateTimeHandle" => {
+            let mut text = inner("dateTime", "LocalDateTimeHandle")?;
+            text += &inner("offset", "ZoneOffsetHandle")?;
+            if let Some(zone) = of.get("zoneId").and_then(ValueRef::as_str)
+                && !text.ends_with(zone)
+            {
+                let _ = write!(text, "[{zone}]");
+            }
+            text
+        }
+        "OffsetTimeHandle" => {
+            let offset = inner("zoneOffset", "ZoneOffsetHandle");
+            let offset = offset.or_else(|| inner("offset", "ZoneOffsetHandle"))?;
+            inner("localTime", "LocalTimeHandle").or_else(|| inner("time", "LocalTimeHandle"))?
+                + &offset
+        }
+        "DurationHandle" => {
+            // The nanoseconds of a negative duration count upwards from its seconds.
+            let total_ns =
+                i128::from(number("seconds")?) * SECOND_NS + i128::from(number("nanos")?);
+            let sign = if total_ns < 0 { "-" } else { "" };
+            let fraction = fraction((total_ns.abs() % SECOND_NS) as i64);
+            format!("PT{sign}{}{fraction}S", total_ns.abs() / SECOND_NS)
+        }
+        "PeriodHandle" => {
+            let (months, days) = (number("months")?, number("days")?);
+            format!("P{}Y{months}M{days}D", number("years")?)
+        }
+        "YearHandle" => format!("{:04}", number("year")?),
+        "YearMonthHandle" => format!("{:04}-{:02}", number("year")?, number("month")?),
+        "MonthDayHandle" => format!("--{:02}-{:02}", number("month")?, number("day")?),
+        "ZoneIdHandle" => of.get("zoneId")?.as_str()?.to_owned(),
+        "ZoneOffsetHandle" => match number("seconds")? {
+            0 => "Z".to_owned(),
+            seconds => {
+                let sign = if seconds < 0 { '-' } else { '+' };
+                let seconds = seconds.unsigned_abs();
+                let mut text = format!("{sign}{:02}:{:02}", seconds / 3_600, seconds / 60 % 60);
+                if seconds % 60 != 0 {
+                    let _ = write!(text, ":{:02}", seconds % 60);
+                }
+                text
+            }
+        },
+        _ => return None,
+    })
+}
+
+/// Formats fractional seconds as Java does: nothing, or three, six or nine digits.
+fn fraction(nano: i64) -> String {
+    match nano {
+        0 => String::new(),
+        nano if nano % 1_000_000 == 0 => format!(".{:03}", nano / 1_000_000),
+        nano if nano % 1_000 == 0 => format!(".{:06}", nano / 1_000),
+        nano => format!(".{nano:09}"),
+    }
+}
+
+/// Parses `text` into the handle for `class`. Returns `None` if the text is invalid or the class is
+/// not a `java.time` type.
+pub fn to_handle(class: &str, text: &str) -> Option<Value<'static>> {
+    let (_, _, handle) = CLASSES.iter().find(|(_, known, _)| *known == class)?;
+    handle_of(handle, text)
+}
+
+/// Returns whether `class` is a supported `java.time` type.
+pub fn is_known(class: &str) -> bool {
+    CLASSES.iter().any(|(_, known, _)| *known == class)
+}
+
+fn handle_of(handle: &str, text: &str) -> Option<Value<'static>> {
+    let object = |fields: Vec<(&'static str, Value<'static>)>| {
+        Some(Value::object(&format!("{PACKAGE}{handle}"), fields))
+    };
+    let int = |number: i64| i32::try_from(number).ok().map(Value::int);
+    match handle {
+        "LocalDateHandle" => {
+            let Date { year, month, day } = date(text)?;
+            object(vec![
+                ("year", int(year)?),
+                ("month", int(month.into())?),
+                ("day", int(day.into())?),
+            ])
+        }
+        "LocalTimeHandle" => {
+            let (second, nano) = time(text)?;
+            object(vec![
+                ("hour", int(second / 3_600)?),
+                ("minute", int(second / 60 % 60)?),
+                ("second", int(second % 60)?),
+                ("nano", int(nano)?),
+            ])
+        }
+        "LocalDateTimeHandle" => {
+            let (date, time) = text.split_once(['T', ' '])?;
+            object(vec![
+                ("date", handle_of("LocalDateHandle", date)?),
+                ("time", handle_of("LocalTimeHandle", time)?),
+            ])
+        }
+        "InstantHandle" => {
+            let (seconds, nano) = instant(text)?;
+            object(vec![
+                ("seconds", Value::long(seconds)),
+                ("nanos", int(nano)?),
+            ])
+        }
+        "OffsetDateTimeHandle" => {
+            let (of, offset) = text.split_at(offset_at(text)?);
+            object(vec![
+                ("dateTime", handle_of("LocalDateTimeHandle", of)?),
+                ("offset", handle_of("ZoneOffsetHandle", offset)?),
+            ])
+        }
+        "OffsetTimeHandle" => {
+            let (time, offset) = text.split_at(text.find(['Z', '+', '-'])?);
+            object(vec![
+                ("localTime", handle_of("LocalTimeHandle", time)?),
+                ("zoneOffset", handle_of("ZoneOffsetHandle", offset)?),
+            ])
+        }
+        "ZonedDateTimeHandle" => {
+            let (text, zone) = match text.strip_suffix(']').and_then(|it| it.split_once('[')) {
+                Some((text, zone)) => (text, zone),
+                None => (text, &text[offset_at(text)?..]),
+            };
+            let (of, offset) = text.split_at(offset_at(text)?);
+            object(vec![
+                ("dateTime", handle_of("LocalDateTimeHandle", of)?),
+                ("offset", handle_of("ZoneOffsetHandle", offset)?),
+                ("zoneId", Value::str(zone.to_owned())),
+            ])
+        }
+        "DurationHandle" => {
+            let (seconds, nano) = duration(text)?;
+            object(vec![
+                ("seconds", Value::long(seconds)),
+                ("nanos", int(nano)?),
+            ])
+        }
+        "PeriodHandle" => {
+            let mut parts = [0; 3];
+            let mut rest = text.strip_prefix('P')?;
+            for (part, unit) in parts.iter_mut().zip(['Y', 'M', 'D']) {
+                if let Some((number, after)) = rest.split_once(unit) {
+                    (*part, rest) = (number.parse().ok()?, after);
+                }
+            }
+            let [years, months, days] = parts;
+            rest.is_empty().then_some(())?;
+            object(vec![
+                ("years", int(years)?),
+                ("months", int(months)?),
+                ("days", int(days)?),
+            ])
+        }
+        "YearHandle" => object(vec![("year", int(text.parse().ok()?)?)]),
+        "YearMonthHandle" => {
+            let Date { year, month, .. } = date(&format!("{text}-01"))?;
+            object(vec![("year", int(year)?), ("month", int(month.into())?)])
+        }
+        "MonthDayHandle" => {
+            let Date { month, day, .. } = date(&format!("2000-{}", text.strip_prefix("--")?))?;
+            object(vec![
+                ("month", int(month.into())?),
+                ("day", int(day.into())?),
+            ])
+        }
+        "ZoneIdHandle" => object(vec![("zoneId", Value::str(text.to_owned()))]),
+        "ZoneOffsetHandle" => object(vec![("seconds", int(offset(text)?)?)]),
+        _ => None,
+    }
+}
+
+/// Parses a date that exists in the calendar and is within the range of Java's `LocalDate`.
+fn date(text: &str) -> Option<Date> {
+    let (year, rest) = text.split_at_checked(text.len().checked_sub(6)?)?;
+    let (month, day) = rest.strip_prefix('-')?.split_once('-')?;
+    let (year, month, day) = (year.parse().ok()?, month.parse().ok()?, day.parse().ok()?);
+    let date = Date { year, month, day };
+    (year.unsigned_abs() <= 999_999_999 && date.unix_days().is_some()).then_some(date)
+}
+
+/// Parses a time of day into seconds since midnight and nanoseconds.
+fn time(text: &str) -> Option<(i64, i64)> {
+    let (text, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let mut parts = text.splitn(3, ':').map(|part| {
+        let is_number = part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_digit());
+        part.parse::<i64>().ok().filter(|_| is_number)
+    });
+    let (hour, minute) = (parts.next()??, parts.next()??);
+    let second = parts.next().unwrap_or(Some(0))?;
+    let is_time = hour < 24 && minute < 60 && second < 60;
+    is_time.then_some((hour * 3_600 + minute * 60 + second, nano(fraction)?))
+}
+
+fn nano(fraction: &str) -> Option<i64> {
+    let is_number = fraction.len() <= 9 && fraction.bytes().all(|byte| byte.is_ascii_digit());
+    is_number.then(|| format!("{fraction:0<9}").parse().ok())?
+}
+
+/// Returns the position of the UTC offset, which follows the time.
+fn offset_at(text: &str) -> Option<usize> {
+    let time = text.find(['T', ' '])?;
+    Some(time + text[time..].find(['Z', '+', '-'])?)
+}
+
+fn offset(text: &str) -> Option<i64> {
+    if text == "Z" {
+        return Some(0);
+    }
+    let sign = match text.chars().next()? {
+        '+' => 1,
+        '-' => -1,
+        _ => return None,
+    };
+    let (seconds, _) = time(&text[1..])?;
+    (seconds <= 18 * 3_600).then_some(sign * seconds)
+}
+
+/// Parses a date and time with an offset into seconds since the Unix epoch and nanoseconds.
+fn instant(text: &str) -> Option<(i64, i64)> {
+    let (of, zone) = text.split_at(offset_at(text)?);
+    let (of_date, of_time) = of.split_once(['T', ' '])?;
+    let days = date(of_date)?.unix_days()?;
+    let (seconds, nano) = time(of_time)?;
+    Some((days * 86_400 + seconds - offset(zone)?, nano))
+}
+
+/// Returns whether a date and time has an offset from UTC.
+pub fn has_offset(text: &str) -> bool {
+    offset_at(text).is_some()
+}
+
+/// Parses a date and time with an offset into milliseconds since the Unix epoch.
+pub fn instant_ms(text: &str) -> Option<i64> {
+    let (seconds, nano) = instant(text)?;
+    seconds.checked_mul(1_000)?.checked_add(nano / 1_000_000)
+}
+
+fn duration(text: &str) -> Option<(i64, i64)> {
+    let mut rest = text.strip_prefix("PT")?;
+    let mut seconds = 0_i64;
+    for (unit, each) in [('H', 3_600), ('M', 60)] {
+        if let Some((number, after)) = rest.split_once(unit) {
+            seconds = seconds.checked_add(number.parse::<i64>().ok()?.checked_mul(each)?)?;
+            rest = after;
+        }
+    }
+    if rest.is_empty() {
+        return Some((seconds, 0));
+    }
+    let (whole, fraction) = rest
+        .strip_suffix('S')?
+        .split_once('.')
+        .unwrap_or((rest.strip_suffix('S')?, ""));
+    let seconds = seconds.checked_add(whole.parse().ok()?)?;
+    match nano(fraction)? {
+        nano @ 1.. if whole.starts_with('-') => {
+            Some((seconds.checked_sub(1)?, 1_000_000_000 - nano))
+        }
+        nano => Some((seconds, nano)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn texts_come_back_as_they_were() {
+        for (class, texts) in [
+            ("LocalDate", &["2024-02-29", "0001-01-01"][..]),
+            (
+                "LocalTime",
+                &["13:05", "13:05:06.007", "00:00:00.000000001"],
+            ),
+            ("LocalDateTime", &["2024-02-29T13:05:06"]),
+            (
+                "Instant",
+                &["2020-09-13T12:26:40.123Z", "1969-12-31T23:59:59Z"],
+            ),
+            (
+                "OffsetDateTime",
+                &["2024-02-29T13:05:06+08:00", "2024-02-29T13:05Z"],
+            ),
+            (
+                "ZonedDateTime",
+                &["2024-02-29T13:05:06+08:00[Asia/Shanghai]"],
+            ),
+            ("OffsetTime", &["13:05:06-03:30"]),
+            ("Duration", &["PT90S", "PT-1S", "PT1.500S", "PT-0.250S"]),
+            ("Period", &["P0Y1M3D"]),
+            ("Year", &["2024"]),
+            ("YearMonth", &["2024-02"]),
+            ("MonthDay", &["--02-29"]),
+            ("ZoneId", &["Asia/Shanghai"]),
+            ("ZoneOffset", &["Z", "-03:30"]),
+        ] {
+            for text in texts {
+                let handle = to_handle(&format!("java.time.{class}"), text).unwrap();
+                let found = from_handle(handle.class_name().unwrap(), handle.root());
+                assert_eq!(found.unwrap().1, *text);
+            }
+        }
+        assert_eq!(
+            instant_ms("2020-09-13T20:26:40.123+08:00"),
+            Some(1_600_000_000_123)
+        );
+        assert_eq!(duration("PT-1.25S"), Some((-2, 750_000_000)));
+    }
+
+    #[test]
+    fn what_the_calendar_has_not_is_refused() {
+        for (class, text) in [
+            ("LocalDate", "2023-02-29"),
+            ("LocalDate", "2023-13-01"),
+            ("LocalDate", "é-01-01"),
+            ("LocalTime", "24:00"),
+            ("LocalTime", "1:5"),
+            ("LocalDateTime", "2023-01-01"),
+            ("Instant", "2023-01-01T00:00"),
+            ("ZoneOffset", "+19:00"),
+            ("Duration", "90"),
+            ("Period", "P1W"),
+            ("Year", "now"),
+        ] {
+            assert!(
+                to_handle(&format!("java.time.{class}"), text).is_none(),
+                "{class} {text}"
+            );
+        }
+    }
+}

@@ -1,0 +1,302 @@
+//! Reads a JSONB value into the form that the same Java value has in Hessian.
+
+use std::collections::HashMap;
+use std::rc::Rc;
+
+use diwan_hessian::{Builder, ENUM_MARKER, Kind, NodeId, Value};
+
+use super::path::{self, Segment};
+use super::scalars::Cursor;
+use super::{Error, classes, tag};
+
+/// A repeated name is charged as one element for this many bytes, like a string in Hessian.
+const NAME_BYTES_PER_ELEMENT: usize = 8;
+
+/// Reads the value that extends from `position` to the end of `input`.
+pub(super) fn read<'a>(
+    input: &'a [u8],
+    position: usize,
+    depth_max: u32,
+    elements_left: &mut usize,
+) -> Result<Value<'a>, Error> {
+    let mut reader = Reader {
+        cursor: Cursor { input, position },
+        builder: Builder::new(),
+        symbols: HashMap::new(),
+        targets: Vec::new(),
+        children: HashMap::new(),
+        last_reference: None,
+        depth: 0,
+        depth_max,
+        elements_left,
+    };
+
+    let root = reader.value(None)?;
+    if reader.cursor.position != input.len() {
+        return Err(reader.cursor.invalid("the end of the value"));
+    }
+    Ok(reader.builder.finish(root))
+}
+
+/// The place of a value: the index of its container in `Reader::targets`, and its key there.
+type Place = (usize, Segment);
+
+struct Reader<'a, 'b> {
+    cursor: Cursor<'a>,
+    builder: Builder<'a>,
+    symbols: HashMap<i64, Rc<str>>,
+    /// The values to which a path may refer. The root is the first.
+    targets: Vec<NodeId>,
+    children: HashMap<Place, usize>,
+    last_reference: Option<NodeId>,
+    depth: u32,
+    depth_max: u32,
+    elements_left: &'b mut usize,
+}
+
+impl<'a> Reader<'a, '_> {
+    fn charge(&mut self, elements: usize) -> Result<(), Error> {
+        let left = self.elements_left.checked_sub(elements);
+        *self.elements_left = left.ok_or(Error::TooLarge)?;
+        Ok(())
+    }
+
+    fn symbol(&mut self) -> Result<Rc<str>, Error> {
+        if tag::is_string(self.cursor.peek()?) {
+            let name: Rc<str> = self.cursor.string()?.into();
+            self.symbols.insert(self.cursor.integer()?, name.clone());
+            return Ok(name);
+        }
+
+        let name = self.symbols.get(&self.cursor.integer()?).cloned();
+        let name = name.ok_or_else(|| self.cursor.invalid("a symbol that has been defined"))?;
+        self.charge(name.len() / NAME_BYTES_PER_ELEMENT)?;
+        Ok(name)
+    }
+
+    fn value(&mut self, place: Option<Place>) -> Result<NodeId, Error> {
+        self.charge(1)?;
+        if self.cursor.accept(tag::REFERENCE)? {
+            return self.reference(place);
+        }
+        let is_typed = self.cursor.accept(tag::TYPED)?;
+        let class = is_typed.then(|| self.symbol()).transpose()?;
+
+        let is_container = matches!(self.cursor.peek()?, tag::SHORT_ARRAY..=tag::OBJECT);
+        if !is_container {
+            let has_identity = is_typed || self.cursor.peek()? == tag::BINARY;
+            let scalar = self.scalar(class.as_deref())?;
+            if has_identity {
+                self.add_target(scalar, place);
+            }
+            return Ok(scalar);
+        }
+
+        if self.depth == self.depth_max {
+            return Err(Error::TooDeep(self.depth_max));
+        }
+        let reserved = self.builder.reserve();
+        let target = self.add_target(reserved, place);
+
+        self.depth += 1;
+        let container = if self.cursor.accept(tag::OBJECT)? {
+            self.object(class.as_deref(), target)?
+        } else {
+            self.array(class.as_deref(), target)?
+        };
+        self.depth -= 1;
+
+        self.builder.put(reserved, container);
+        Ok(reserved)
+    }
+
+    fn add_target(&mut self, node: NodeId, place: Option<Place>) -> usize {
+        let target = self.targets.len();
+        self.targets.push(node);
+        self.children.extend(place.map(|place| (place, target)));
+        target
+    }
+
+    fn reference(&mut self, place: Option<Place>) -> Result<NodeId, Error> {
+        let path = self.cursor.string()?;
+        let resolve = || {
+            let mut target = 0;
+            for segment in path::parse(&path, self.depth_max as usize)? {
+                target = *self.children.get(&(target, segment))?;
+            }
+            self.targets.get(target).copied()
+        };
+
+        let node = match &*path {
+            "#-1" => self.last_reference,
+            ".." => place.map(|(container, _)| self.targets[container]),
+            _ => resolve(),
+        };
+        self.last_reference = node;
+        node.ok_or_else(|| self.cursor.invalid("the path of an earlier value"))
+    }
+
+    fn scalar(&mut self, class: Option<&str>) -> Result<NodeId, Error> {
+        let scalar = self.cursor.scalar()?;
+        let node = self.builder.copy(&scalar);
+
+        let Some(class) = class.filter(|_| scalar.as_str().is_some()) else {
+            return Ok(node);
+        };
+        Ok(match &*classes::object_to_hessian(class) {
+            _ if class.starts_with('[') => node,
+            class @ "java.lang.Class" => self.builder.object(class, &[("name", node)]),
+            class => {
+                let marker = self.builder.null();
+                self.builder
+                    .object(class, &[("name", node), (ENUM_MARKER, marker)])
+            }
+        })
+    }
+
+    fn array_length(&mut self) -> Result<usize, Error> {
+        match self.cursor.byte()? {
+            tag::ARRAY => self.cursor.length(),
+            tag @ tag::SHORT_ARRAY..tag::ARRAY => Ok((tag - tag::SHORT_ARRAY).into()),
+            _ => Err(self.cursor.invalid("a value")),
+        }
+    }
+
+    fn array(&mut self, class: Option<&str>, target: usize) -> Result<NodeId, Error> {
+        let mut items = Vec::new();
+        for index in 0..self.array_length()? {
+            items.push(self.value(Some((target, Segment::Index(index))))?);
+        }
+
+        let class = class.and_then(classes::list_to_hessian);
+        Ok(self.builder.list(class.as_deref(), &items))
+    }
+
+    /// Reads an object or a map. Only the keys of an object are symbols.
+    fn object(&mut self, class: Option<&str>, target: usize) -> Result<NodeId, Error> {
+        let has_fields = match self.cursor.peek()? {
+            tag::OBJECT_END => class.is_some_and(|class| !classes::is_map(class)),
+            first => first == tag::SYMBOL,
+        };
+        if !has_fields {
+            let entries = self.entries(target)?;
+            return Ok(self
+                .builder
+                .map(class.and_then(classes::map_to_hessian), &entries));
+        }
+
+        let fields = self.fields(target)?;
+        let fields: Vec<(&str, NodeId)> = fields.iter().map(|(name, it)| (&**name, *it)).collect();
+        if let Some(class) = class {
+            return Ok(self
+                .builder
+                .object(&classes::object_to_hessian(class), &fields));
+        }
+
+        // The receiver knows the class. Hessian reads such an object from a map of its fields.
+        let entries: Vec<_> = fields
+            .into_iter()
+            .map(|(name, value)| (self.builder.str(name.to_owned()), value))
+            .collect();
+        Ok(self.builder.map(None, &entries))
+    }
+
+    fn fields(&mut self, target: usize) -> Result<Vec<(Rc<str>, NodeId)>, Error> {
+        let mut fields = Vec::new();
+        while !self.cursor.accept(tag::OBJECT_END)? {
+            let name = self.field_name()?;
+            let value = if &*name == "stackTrace" && self.has_stack_frames() {
+                self.stack_trace()?
+            } else {
+                self.value(Some((target, Segment::Key(name.to_string()))))?
+            };
+            fields.push((name, value));
+        }
+        Ok(fields)
+    }
+
+    fn field_name(&mut self) -> Result<Rc<str>, Error> {
+        if self.cursor.accept(tag::SYMBOL)? {
+            self.symbol()
+        } else {
+            self.cursor.string().map(Rc::from)
+        }
+    }
+
+    fn entries(&mut self, target: usize) -> Result<Vec<(NodeId, NodeId)>, Error> {
+        let mut entries = Vec::new();
+        while !self.cursor.accept(tag::OBJECT_END)? {
+            let (key, text) = self.key()?;
+            let value = self.value(Some((target, Segment::Key(text))))?;
+            entries.push((key, value));
+        }
+        Ok(entries)
+    }
+
+    /// Reads the key of a map, and returns it with the text that a path has for it.
+    fn key(&mut self) -> Result<(NodeId, String), Error> {
+        let start = self.cursor.position;
+        let key = self.value(None)?;
+
+        // An enum constant is a string after its class.
+        let mut cursor = Cursor {
+            input: self.cursor.input,
+            position: start,
+        };
+        if cursor.accept(tag::TYPED)? {
+            if tag::is_string(cursor.peek()?) {
+                cursor.string()?;
+            }
+            cursor.integer()?;
+        }
+
+        let text = match cursor.scalar().unwrap_or_default().kind() {
+            Kind::Str(text) => text.to_owned(),
+            Kind::Int(number) => number.to_string(),
+            Kind::Long(number) => number.to_string(),
+            _ => String::new(),
+        };
+        Ok((key, text))
+    }
+
+    /// Returns whether the next value is an array whose first item is a stack frame.
+    fn has_stack_frames(&mut self) -> bool {
+        let start = self.cursor.position;
+        let mut first_field = || {
+            let has_object =
+                self.array_length().ok()? > 0 && self.cursor.accept(tag::OBJECT).ok()?;
+            has_object.then(|| self.field_name().ok())?
+        };
+
+        let name = first_field();
+        self.cursor.position = start;
+        name.is_some_and(|name| ["fileName", "lineNumber", "className"].contains(&&*name))
+    }
+
+    /// Reads stack frames, which have other field names than in Hessian, and no class.
+    fn stack_trace(&mut self) -> Result<NodeId, Error> {
+        let mut frames = Vec::new();
+        for _ in 0..self.array_length()? {
+            self.charge(1)?;
+            if !self.cursor.accept(tag::OBJECT)? {
+                frames.push(self.value(None)?);
+                continue;
+            }
+
+            let mut fields = Vec::new();
+            while !self.cursor.accept(tag::OBJECT_END)? {
+                self.charge(1)?;
+                fields.push((self.field_name()?, self.scalar(None)?));
+            }
+            let fields = fields.iter().map(|(name, value)| match &**name {
+                "className" => ("declaringClass", *value),
+                name => (name, *value),
+            });
+            let fields: Vec<_> = fields.collect();
+            frames.push(self.builder.object(classes::STACK_FRAME, &fields));
+        }
+
+        let class = format!("[{}", classes::STACK_FRAME);
+        Ok(self.builder.list(Some(&class), &frames))
+    }
+}

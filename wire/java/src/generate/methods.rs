@@ -1,0 +1,116 @@
+//! Writes the methods of a service's trait.
+
+use std::collections::BTreeSet;
+
+use super::mapping::RustTypes;
+use super::names::{Scope, derived_member, snake_case};
+use crate::types::class::Method;
+use crate::types::signature::{Bindings, Type};
+
+/// `#[diwan::service]` supports this many parameters.
+const PARAMETERS_MAX: usize = 10;
+
+/// Writes the methods of an interface, followed by those that it inherits.
+pub(super) fn write_all(interface: &str, types: &mut RustTypes<'_>) -> String {
+    // The generated client has these methods of its own.
+    let mut scope = Scope::new("with over direct discovered clone");
+    let mut seen = BTreeSet::new();
+    let mut text = String::new();
+
+    for supertype in types.classes.supertypes(Type::class(interface)) {
+        types.warn_if_missing(&supertype.declared.raw(), "methods");
+
+        let methods = supertype.declaration.iter().flat_map(|it| &it.methods);
+        for method in methods.filter(|method| seen.insert((&method.name, &method.erased))) {
+            match write(&resolve(method, &supertype.bindings), &mut scope, types) {
+                Ok(line) => text += &line,
+                Err(reason) => {
+                    let warning =
+                        format!("the method {} is left out, because {reason}", method.name);
+                    types.warnings.insert(warning);
+                }
+            }
+        }
+    }
+    text
+}
+
+/// Replaces the type variables of a method. Its own ones become their bounds.
+fn resolve(method: &Method, inherited: &Bindings) -> Method {
+    let mut bindings = inherited.clone();
+    let own = method.type_parameters.iter();
+    bindings.extend(own.map(|(name, bound)| (name.clone(), bound.substitute(inherited))));
+
+    let result = method
+        .result
+        .as_ref()
+        .map(|result| result.substitute(&bindings));
+    let result = result.map(|result| match &*result.raw() {
+        "java.util.concurrent.CompletableFuture" => result.argument(0),
+        _ => result,
+    });
+    Method {
+        parameters: method
+            .parameters
+            .iter()
+            .map(|it| it.substitute(&bindings))
+            .collect(),
+        result: result.filter(|result| result.raw() != "java.lang.Void"),
+        ..method.clone()
+    }
+}
+
+/// Returns the item type of Dubbo's, SOFARPC's or gRPC's stream observer.
+fn observed(declared: &Type) -> Option<Type> {
+    let is_observer = declared.raw().ends_with("StreamObserver");
+    is_observer.then(|| declared.argument(0))
+}
+
+/// Writes one method. The error is the reason why it has no Rust form.
+fn write(
+    method: &Method,
+    scope: &mut Scope,
+    types: &mut RustTypes<'_>,
+) -> Result<String, &'static str> {
+    let count = method.parameters.len();
+    if count > PARAMETERS_MAX || count != method.erased.len() {
+        return Err("it has more than ten parameters");
+    }
+
+    let mut names = Scope::new("service");
+    let mut parameter = |index: usize, types: &mut RustTypes<'_>| {
+        let name = method
+            .names
+            .get(index)
+            .map_or_else(|| format!("arg{index}"), |name| snake_case(name));
+        let rust = types.parameter(&method.parameters[index], &method.erased[index]);
+        format!(", {}: {rust}", names.claim(name))
+    };
+
+    let requests = method.result.as_ref().and_then(observed);
+    let responses = method.parameters.last().and_then(observed);
+    let (parameters, value) = match (requests, responses, count) {
+        (Some(request), Some(response), 1) => (
+            format!(", requests: {}", types.stream(&request)),
+            types.stream(&response),
+        ),
+        (None, Some(response), 2) => (parameter(0, types), types.stream(&response)),
+        (None, None, _) => (
+            (0..count).map(|index| parameter(index, types)).collect(),
+            method
+                .result
+                .as_ref()
+                .map_or_else(|| "()".to_owned(), |it| types.nullable(it)),
+        ),
+        _ => return Err("it has a stream observer and not exactly one request"),
+    };
+
+    let exception = types.exception(&method.exceptions);
+    let name = scope.claim(snake_case(&method.name));
+    let renamed = (derived_member(&name) != method.name)
+        .then(|| format!("    #[rpc(name = {:?})]\n", method.name));
+    Ok(format!(
+        "{}    async fn {name}(&self{parameters}) -> Result<{value}, {exception}>;\n",
+        renamed.unwrap_or_default()
+    ))
+}

@@ -1,0 +1,122 @@
+//! Finds the values that a constructor without parameters gives to fields, such as
+//! `int pageSize = 20` (Java Virtual Machine Specification, chapter 6).
+
+use std::collections::BTreeMap;
+
+use super::constants::{Constant, Constants, Reader};
+
+const LOAD_THIS: u8 = 0x2a;
+const DUPLICATE: u8 = 0x59;
+const GET_STATIC: u8 = 0xb2;
+const PUT_FIELD: u8 = 0xb5;
+const INVOKE_SPECIAL: u8 = 0xb7;
+const INVOKE_STATIC: u8 = 0xb8;
+const NEW: u8 = 0xbb;
+
+/// The initial value of a field.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Initial {
+    Null,
+    /// An integer, a boolean or a character.
+    Integer(i64),
+    Real(f64),
+    Text(String),
+    /// A static field, by its class and its name.
+    Static(String, String),
+    EmptyCollection,
+    /// The result of any other expression.
+    Computed,
+}
+
+/// An opcode and its first two operand bytes.
+type Instruction = (u8, u16);
+
+/// Returns the length of an instruction's operands, or `None` for one that ends the search.
+fn operand_bytes(opcode: u8) -> Option<usize> {
+    Some(match opcode {
+        0x10 | 0x12 | 0x15..=0x19 | 0x36..=0x3a | 0xa9 | 0xbc => 1,
+        0x11 | 0x13 | 0x14 | 0x84 | 0x99..=0xa8 | 0xb2..=0xb8 => 2,
+        0xbb | 0xbd | 0xc0 | 0xc1 | 0xc6 | 0xc7 => 2,
+        0xc5 => 3,
+        0xb9 | 0xba | 0xc8 | 0xc9 => 4,
+        0xaa | 0xab | 0xc4 => return None,
+        _ => 0,
+    })
+}
+
+/// Returns the initial value of each field that the code assigns.
+pub(super) fn read(mut code: Reader<'_>, constants: &Constants<'_>) -> BTreeMap<String, Initial> {
+    let mut fields = BTreeMap::new();
+    let mut statement: Vec<Instruction> = Vec::new();
+
+    while let Some(opcode) = code.u8()
+        && let Some(operands) = operand_bytes(opcode).and_then(|count| code.take(count))
+    {
+        let operand = operands
+            .iter()
+            .take(2)
+            .fold(0, |sum, byte| sum << 8 | u16::from(*byte));
+        if opcode != PUT_FIELD {
+            statement.push((opcode, operand));
+            continue;
+        }
+
+        let start = statement
+            .iter()
+            .rposition(|(opcode, _)| *opcode == LOAD_THIS);
+        let value = start.and_then(|start| evaluate(&statement[start + 1..], constants));
+        if let Some((_, name)) = constants.member(operand) {
+            fields.insert(name.to_owned(), value.unwrap_or(Initial::Computed));
+        }
+        statement.clear();
+    }
+    fields
+}
+
+fn evaluate(expression: &[Instruction], constants: &Constants<'_>) -> Option<Initial> {
+    match *expression {
+        [(GET_STATIC, field)] => {
+            let (class, name) = constants.member(field)?;
+            Some(Initial::Static(class, name.to_owned()))
+        }
+        [(INVOKE_STATIC, method)] => {
+            let (class, name) = constants.member(method)?;
+            let is_empty =
+                class.starts_with("java.util.") && (name == "of" || name.starts_with("empty"));
+            is_empty.then_some(Initial::EmptyCollection)
+        }
+        [(NEW, class), (DUPLICATE, _), (INVOKE_SPECIAL, _)] => {
+            let class = constants.class(class)?;
+            let is_collection = ["List", "Set", "Map"]
+                .iter()
+                .any(|kind| class.ends_with(kind));
+            (class.starts_with("java.util.") && is_collection).then_some(Initial::EmptyCollection)
+        }
+        [push, (INVOKE_STATIC, method)] => {
+            let (class, name) = constants.member(method)?;
+            let is_boxing = class.starts_with("java.lang.") && name == "valueOf";
+            literal(push, constants).filter(|_| is_boxing)
+        }
+        [push] => literal(push, constants),
+        _ => None,
+    }
+}
+
+fn literal((opcode, operand): Instruction, constants: &Constants<'_>) -> Option<Initial> {
+    Some(match opcode {
+        0x01 => Initial::Null,
+        0x02..=0x08 => Initial::Integer(i64::from(opcode) - 0x03),
+        0x09..=0x0a => Initial::Integer(i64::from(opcode) - 0x09),
+        0x0b..=0x0d => Initial::Real(f64::from(opcode - 0x0b)),
+        0x0e..=0x0f => Initial::Real(f64::from(opcode - 0x0e)),
+        0x10 => Initial::Integer((operand as i8).into()),
+        0x11 => Initial::Integer(operand.cast_signed().into()),
+        0x12..=0x14 => match constants.get(operand)? {
+            Constant::Integer(number) => Initial::Integer(number),
+            Constant::Real(number) => Initial::Real(number),
+            Constant::Named(text) => Initial::Text(constants.text(text)?.to_owned()),
+            _ => return None,
+        },
+        _ => return None,
+    })
+}
