@@ -209,7 +209,9 @@ impl Method {
         if self.is_stream() {
             return self.stream_worker(table, codecs);
         }
-        let (ident, tuple, table) = (&self.ident, self.argument_tuple(), self.codecs(table));
+        let ident = &self.ident;
+        let tuple = self.argument_tuple();
+        let table = self.codecs(table);
         let names: Vec<_> = self.arguments.iter().map(|(name, _)| name).collect();
         let exception = self.exception();
         let wait = if self.blocking {

@@ -161,7 +161,8 @@ pub(crate) type End = Box<dyn Fn(bool, Branch, &str) -> Work + Send + Sync>;
 /// Returns the function that runs the second phase of an action.
 pub(crate) fn end_of<A: TccAction>(action: Arc<A>) -> End {
     Box::new(move |commit, branch: Branch, data: &str| -> Work {
-        let (action, arguments) = (action.clone(), data::read(data));
+        let action = action.clone();
+        let arguments = data::read(data);
         Box::pin(async move {
             let arguments = arguments
                 .map_err(|why| format!("invalid application data of the branch: {why}"))?;

@@ -13,12 +13,15 @@ public final class SofaPeer {
             Thread.currentThread().join();
         }
 
-        Comparison.run(Cases.of(refer("127.0.0.1:20880", "")), Cases.of(refer("192.0.2.1:12200", "rust")));
+        Comparison.run(Cases.of(refer("127.0.0.1:20880", null)), Cases.of(refer("192.0.2.1:12200", "rust")));
         Runtime.getRuntime().halt(0);
     }
 
     private static Orders refer(String address, String uniqueId) {
         ConsumerConfig<Orders> consumer = new ConsumerConfig<Orders>().setInterfaceId(Orders.class.getName());
-        return consumer.setUniqueId(uniqueId).setDirectUrl("bolt://" + address).setTimeout(20_000).refer();
+        if (uniqueId != null) {
+            consumer.setUniqueId(uniqueId);
+        }
+        return consumer.setDirectUrl("bolt://" + address).setTimeout(20_000).refer();
     }
 }

@@ -51,22 +51,25 @@ pub fn from_handle(class: &str, of: ValueRef<'_>) -> Option<(&'static str, Strin
     let class = class.strip_prefix("com.alibaba.").unwrap_or(class);
     let handle = class.strip_prefix(PACKAGE)?;
     let (key, ..) = CLASSES.iter().find(|(_, _, known)| *known == handle)?;
-    Some((key, text(handle, of)?))
+    Some((key, format_handle(handle, of)?))
 }
 
-fn text(handle: &str, of: ValueRef<'_>) -> Option<String> {
+fn format_handle(handle: &str, of: ValueRef<'_>) -> Option<String> {
     let number = |name: &str| of.get(name)?.as_i64();
-    let inner = |name: &str, handle: &str| text(handle, of.get(name)?);
+    let inner = |name: &str, handle: &str| format_handle(handle, of.get(name)?);
+
     Some(match handle {
         "LocalDateHandle" => {
-            let (month, day) = (number("month")?, number("day")?);
+            let month = number("month")?;
+            let day = number("day")?;
             format!("{:04}-{month:02}-{day:02}", number("year")?)
         }
         "LocalTimeHandle" => {
-            let (second, nano) = (number("second")?, number("nano")?);
+            let second = number("second")?;
+            let nano = number("nano")?;
             let mut text = format!("{:02}:{:02}", number("hour")?, number("minute")?);
             if second != 0 || nano != 0 {
-                let _ = write!(text, ":{second:02}{}", fraction(nano));
+                let _ = write!(text, ":{second:02}{}", format_fraction(nano));
             }
             text
         }
@@ -76,12 +79,13 @@ fn text(handle: &str, of: ValueRef<'_>) -> Option<String> {
         }
         "InstantHandle" => {
             let seconds = number("seconds")?;
-            let (date, of_day) = (
-                Date::from_unix_days(seconds.div_euclid(86_400)),
-                seconds.rem_euclid(86_400),
-            );
-            let (hour, minute, second) = (of_day / 3_600, of_day / 60 % 60, of_day % 60);
-            let fraction = fraction(number("nanos")?);
+            let date = Date::from_unix_days(seconds.div_euclid(86_400));
+            let of_day = seconds.rem_euclid(86_400);
+
+            let hour = of_day / 3_600;
+            let minute = of_day / 60 % 60;
+            let second = of_day % 60;
+            let fraction = format_fraction(number("nanos")?);
             format!("{date}T{hour:02}:{minute:02}:{second:02}{fraction}Z")
         }
         "OffsetDateTimeHandle" | "ZonedDateTimeHandle" => {
@@ -105,11 +109,12 @@ fn text(handle: &str, of: ValueRef<'_>) -> Option<String> {
             let total_ns =
                 i128::from(number("seconds")?) * SECOND_NS + i128::from(number("nanos")?);
             let sign = if total_ns < 0 { "-" } else { "" };
-            let fraction = fraction((total_ns.abs() % SECOND_NS) as i64);
+            let fraction = format_fraction((total_ns.abs() % SECOND_NS) as i64);
             format!("PT{sign}{}{fraction}S", total_ns.abs() / SECOND_NS)
         }
         "PeriodHandle" => {
-            let (months, days) = (number("months")?, number("days")?);
+            let months = number("months")?;
+            let days = number("days")?;
             format!("P{}Y{months}M{days}D", number("years")?)
         }
         "YearHandle" => format!("{:04}", number("year")?),
@@ -133,7 +138,7 @@ fn text(handle: &str, of: ValueRef<'_>) -> Option<String> {
 }
 
 /// Formats fractional seconds as Java does: nothing, or three, six or nine digits.
-fn fraction(nano: i64) -> String {
+fn format_fraction(nano: i64) -> String {
     match nano {
         0 => String::new(),
         nano if nano % 1_000_000 == 0 => format!(".{:03}", nano / 1_000_000),
@@ -159,9 +164,10 @@ fn handle_of(handle: &str, text: &str) -> Option<Value<'static>> {
         Some(Value::object(&format!("{PACKAGE}{handle}"), fields))
     };
     let int = |number: i64| i32::try_from(number).ok().map(Value::int);
+
     match handle {
         "LocalDateHandle" => {
-            let Date { year, month, day } = date(text)?;
+            let Date { year, month, day } = parse_date(text)?;
             object(vec![
                 ("year", int(year)?),
                 ("month", int(month.into())?),
@@ -169,7 +175,7 @@ fn handle_of(handle: &str, text: &str) -> Option<Value<'static>> {
             ])
         }
         "LocalTimeHandle" => {
-            let (second, nano) = time(text)?;
+            let (second, nano) = parse_time(text)?;
             object(vec![
                 ("hour", int(second / 3_600)?),
                 ("minute", int(second / 60 % 60)?),
@@ -185,7 +191,7 @@ fn handle_of(handle: &str, text: &str) -> Option<Value<'static>> {
             ])
         }
         "InstantHandle" => {
-            let (seconds, nano) = instant(text)?;
+            let (seconds, nano) = parse_instant(text)?;
             object(vec![
                 ("seconds", Value::long(seconds)),
                 ("nanos", int(nano)?),
@@ -218,7 +224,7 @@ fn handle_of(handle: &str, text: &str) -> Option<Value<'static>> {
             ])
         }
         "DurationHandle" => {
-            let (seconds, nano) = duration(text)?;
+            let (seconds, nano) = parse_duration(text)?;
             object(vec![
                 ("seconds", Value::long(seconds)),
                 ("nanos", int(nano)?),
@@ -242,45 +248,54 @@ fn handle_of(handle: &str, text: &str) -> Option<Value<'static>> {
         }
         "YearHandle" => object(vec![("year", int(text.parse().ok()?)?)]),
         "YearMonthHandle" => {
-            let Date { year, month, .. } = date(&format!("{text}-01"))?;
+            let Date { year, month, .. } = parse_date(&format!("{text}-01"))?;
             object(vec![("year", int(year)?), ("month", int(month.into())?)])
         }
         "MonthDayHandle" => {
-            let Date { month, day, .. } = date(&format!("2000-{}", text.strip_prefix("--")?))?;
+            let Date { month, day, .. } =
+                parse_date(&format!("2000-{}", text.strip_prefix("--")?))?;
             object(vec![
                 ("month", int(month.into())?),
                 ("day", int(day.into())?),
             ])
         }
         "ZoneIdHandle" => object(vec![("zoneId", Value::str(text.to_owned()))]),
-        "ZoneOffsetHandle" => object(vec![("seconds", int(offset(text)?)?)]),
+        "ZoneOffsetHandle" => object(vec![("seconds", int(parse_offset(text)?)?)]),
         _ => None,
     }
 }
 
 /// Parses a date that exists in the calendar and is within the range of Java's `LocalDate`.
-fn date(text: &str) -> Option<Date> {
+fn parse_date(text: &str) -> Option<Date> {
     let (year, rest) = text.split_at_checked(text.len().checked_sub(6)?)?;
     let (month, day) = rest.strip_prefix('-')?.split_once('-')?;
-    let (year, month, day) = (year.parse().ok()?, month.parse().ok()?, day.parse().ok()?);
-    let date = Date { year, month, day };
-    (year.unsigned_abs() <= 999_999_999 && date.unix_days().is_some()).then_some(date)
+    let date = Date {
+        year: year.parse().ok()?,
+        month: month.parse().ok()?,
+        day: day.parse().ok()?,
+    };
+    (date.year.unsigned_abs() <= 999_999_999 && date.unix_days().is_some()).then_some(date)
 }
 
 /// Parses a time of day into seconds since midnight and nanoseconds.
-fn time(text: &str) -> Option<(i64, i64)> {
+fn parse_time(text: &str) -> Option<(i64, i64)> {
     let (text, fraction) = text.split_once('.').unwrap_or((text, ""));
     let mut parts = text.splitn(3, ':').map(|part| {
         let is_number = part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_digit());
         part.parse::<i64>().ok().filter(|_| is_number)
     });
-    let (hour, minute) = (parts.next()??, parts.next()??);
+
+    let hour = parts.next()??;
+    let minute = parts.next()??;
     let second = parts.next().unwrap_or(Some(0))?;
     let is_time = hour < 24 && minute < 60 && second < 60;
-    is_time.then_some((hour * 3_600 + minute * 60 + second, nano(fraction)?))
+    is_time.then_some((
+        hour * 3_600 + minute * 60 + second,
+        parse_fraction(fraction)?,
+    ))
 }
 
-fn nano(fraction: &str) -> Option<i64> {
+fn parse_fraction(fraction: &str) -> Option<i64> {
     let is_number = fraction.len() <= 9 && fraction.bytes().all(|byte| byte.is_ascii_digit());
     is_number.then(|| format!("{fraction:0<9}").parse().ok())?
 }
@@ -291,7 +306,7 @@ fn offset_at(text: &str) -> Option<usize> {
     Some(time + text[time..].find(['Z', '+', '-'])?)
 }
 
-fn offset(text: &str) -> Option<i64> {
+fn parse_offset(text: &str) -> Option<i64> {
     if text == "Z" {
         return Some(0);
     }
@@ -300,17 +315,17 @@ fn offset(text: &str) -> Option<i64> {
         '-' => -1,
         _ => return None,
     };
-    let (seconds, _) = time(&text[1..])?;
+    let (seconds, _) = parse_time(&text[1..])?;
     (seconds <= 18 * 3_600).then_some(sign * seconds)
 }
 
 /// Parses a date and time with an offset into seconds since the Unix epoch and nanoseconds.
-fn instant(text: &str) -> Option<(i64, i64)> {
+fn parse_instant(text: &str) -> Option<(i64, i64)> {
     let (of, zone) = text.split_at(offset_at(text)?);
     let (of_date, of_time) = of.split_once(['T', ' '])?;
-    let days = date(of_date)?.unix_days()?;
-    let (seconds, nano) = time(of_time)?;
-    Some((days * 86_400 + seconds - offset(zone)?, nano))
+    let days = parse_date(of_date)?.unix_days()?;
+    let (seconds, nano) = parse_time(of_time)?;
+    Some((days * 86_400 + seconds - parse_offset(zone)?, nano))
 }
 
 /// Returns whether a date and time has an offset from UTC.
@@ -320,11 +335,11 @@ pub fn has_offset(text: &str) -> bool {
 
 /// Parses a date and time with an offset into milliseconds since the Unix epoch.
 pub fn instant_ms(text: &str) -> Option<i64> {
-    let (seconds, nano) = instant(text)?;
+    let (seconds, nano) = parse_instant(text)?;
     seconds.checked_mul(1_000)?.checked_add(nano / 1_000_000)
 }
 
-fn duration(text: &str) -> Option<(i64, i64)> {
+fn parse_duration(text: &str) -> Option<(i64, i64)> {
     let mut rest = text.strip_prefix("PT")?;
     let mut seconds = 0_i64;
     for (unit, each) in [('H', 3_600), ('M', 60)] {
@@ -341,7 +356,7 @@ fn duration(text: &str) -> Option<(i64, i64)> {
         .split_once('.')
         .unwrap_or((rest.strip_suffix('S')?, ""));
     let seconds = seconds.checked_add(whole.parse().ok()?)?;
-    match nano(fraction)? {
+    match parse_fraction(fraction)? {
         nano @ 1.. if whole.starts_with('-') => {
             Some((seconds.checked_sub(1)?, 1_000_000_000 - nano))
         }
@@ -393,7 +408,7 @@ mod tests {
             instant_ms("2020-09-13T20:26:40.123+08:00"),
             Some(1_600_000_000_123)
         );
-        assert_eq!(duration("PT-1.25S"), Some((-2, 750_000_000)));
+        assert_eq!(parse_duration("PT-1.25S"), Some((-2, 750_000_000)));
     }
 
     #[test]

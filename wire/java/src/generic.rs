@@ -61,6 +61,8 @@ impl Converter {
         if depth > DEPTH_MAX {
             return Err(TooComplex);
         }
+
+        let value = value.unboxed();
         let class = value.class_name();
         self.charge(value.as_str().or(class).map_or(0, str::len))?;
         match value.kind() {

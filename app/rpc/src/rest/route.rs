@@ -88,7 +88,7 @@ impl<'a> Template<'a> {
     fn expand(&self, arguments: &[Json]) -> Option<String> {
         let parts = self.0.iter().map(|part| match part {
             Part::Literal(literal) => Some((*literal).to_owned()),
-            Part::Parameter(index) => escaped(arguments.get(*index)?),
+            Part::Parameter(index) => escape_argument(arguments.get(*index)?),
         });
         parts.collect()
     }
@@ -98,14 +98,14 @@ impl<'a> Template<'a> {
         if let ([Part::Parameter(index)], ListStyle::Repeated) = (&self.0[..], lists)
             && let Some(Json::Array(items)) = arguments.get(*index)
         {
-            return items.iter().filter_map(escaped).collect();
+            return items.iter().filter_map(escape_argument).collect();
         }
         self.expand(arguments).into_iter().collect()
     }
 }
 
 /// Formats an argument for a URI. Returns `None` for null.
-fn escaped(argument: &Json) -> Option<String> {
+fn escape_argument(argument: &Json) -> Option<String> {
     let json = to_plain_json(Some(argument).filter(|json| !json.is_null())?);
     let text = serde_json::from_str::<String>(&json).unwrap_or(json);
     Some(utf8_percent_encode(&text, ESCAPED).to_string())

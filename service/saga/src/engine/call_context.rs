@@ -13,6 +13,9 @@ use super::task::variables_over;
 use crate::expr::{EvalError, Sequence};
 use crate::lang::{CallSettings, Machine};
 
+/// The name and the value of a header.
+type Header<'a> = (&'a str, Arc<Value>);
+
 /// A pending call in its saga.
 pub struct CallContext<'a> {
     saga: &'a Saga,
@@ -65,7 +68,7 @@ impl CallContext<'_> {
     /// # Errors
     ///
     /// Returns the name of a header whose expression cannot be evaluated, and the reason.
-    pub fn headers(&self) -> Result<Vec<(&str, Arc<Value>)>, (&str, EvalError)> {
+    pub fn headers(&self) -> Result<Vec<Header<'_>>, (&str, EvalError)> {
         let Self { saga, machine, .. } = self;
         let record = &saga.records[self.number];
         let element = record.element.as_ref();

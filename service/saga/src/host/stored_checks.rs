@@ -39,7 +39,7 @@ impl StoredChecks {
     ) -> BTreeMap<DefinitionKey, Vec<String>> {
         let started: BTreeSet<DefinitionKey> = latest
             .iter()
-            .flat_map(|((tenant, _), machine)| children(tenant, machine))
+            .flat_map(|((tenant, _), machine)| sub_machine_keys(tenant, machine))
             .collect();
         let mut results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
         let mut earlier = std::mem::take(&mut *results);
@@ -83,7 +83,7 @@ impl StoredChecks {
     }
 }
 
-fn children(tenant: &Arc<str>, machine: &Machine) -> impl Iterator<Item = DefinitionKey> {
+fn sub_machine_keys(tenant: &Arc<str>, machine: &Machine) -> impl Iterator<Item = DefinitionKey> {
     machine
         .states
         .iter()
@@ -103,7 +103,7 @@ fn family_of(
 
     while let Some(key) = open.pop() {
         if let Some(machine) = latest.get(&key).filter(|_| visited.insert(key.clone())) {
-            open.extend(children(&key.0, machine));
+            open.extend(sub_machine_keys(&key.0, machine));
             family.push(machine.clone());
         }
     }

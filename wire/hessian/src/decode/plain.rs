@@ -71,8 +71,16 @@ impl<'de> Decoder<'de> {
         let start = self.position;
         match read(self) {
             Err(error) if self.text_converter.is_some() => self.convert_at(start, class, error),
+            Err(error) if self.is_schemaless() => self.unbox_at(start, error),
             result => result,
         }
+    }
+
+    /// Reads a scalar that has kept its boxed class. Returns `error` for any other value.
+    #[cold]
+    fn unbox_at<T: for<'a> Decode<'a>>(&mut self, start: usize, error: Error) -> Result<T> {
+        self.rewind(start);
+        self.value()?.to_typed().map_err(|_| error)
     }
 
     #[cold]

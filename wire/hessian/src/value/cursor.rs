@@ -1,6 +1,6 @@
 //! Read access to the contents of a dynamic value.
 
-use super::{Arena, EMPTY, NO_NAME, Node, Repr, Value, text};
+use super::{Arena, EMPTY, NO_NAME, Node, Repr, Value, is_box_class, text};
 
 /// A borrowed reference to a node of a value.
 ///
@@ -139,9 +139,22 @@ impl<'v> ValueRef<'v> {
         }
     }
 
+    /// Returns the scalar inside a `Byte`, `Short`, `Float` or `Character` that has kept its class,
+    /// as one from fastjson2 does. Returns any other value unchanged.
+    pub fn unboxed(self) -> Self {
+        let is_box = self
+            .class_name()
+            .is_some_and(|class| is_box_class(class.as_bytes()));
+        if is_box {
+            self.get("value").unwrap_or(self)
+        } else {
+            self
+        }
+    }
+
     /// Returns the string, if this is a string without lone surrogates.
     pub fn as_str(self) -> Option<&'v str> {
-        match self.kind() {
+        match self.unboxed().kind() {
             Kind::Str(text) => Some(text),
             _ => None,
         }
@@ -157,7 +170,7 @@ impl<'v> ValueRef<'v> {
 
     /// Returns the value if this is an `int` or a `long`.
     pub fn as_i64(self) -> Option<i64> {
-        match self.kind() {
+        match self.unboxed().kind() {
             Kind::Int(value) => Some(i64::from(value)),
             Kind::Long(value) => Some(value),
             _ => None,
@@ -166,7 +179,7 @@ impl<'v> ValueRef<'v> {
 
     /// Returns the value if this is a number. A large `long` is rounded.
     pub fn as_f64(self) -> Option<f64> {
-        match self.kind() {
+        match self.unboxed().kind() {
             Kind::Double(value) => Some(value),
             _ => self.as_i64().map(|value| value as f64),
         }

@@ -85,6 +85,14 @@ pub(crate) enum Node<'a> {
     },
 }
 
+/// Returns whether Hessian has no type for the values of this class, and sends a wider one.
+fn is_box_class(class: &[u8]) -> bool {
+    matches!(
+        class.strip_prefix(b"java.lang."),
+        Some(b"Byte" | b"Short" | b"Float" | b"Character")
+    )
+}
+
 impl<'a> Node<'a> {
     fn str(text: Cow<'a, str>) -> Self {
         match text {

@@ -1,6 +1,6 @@
 //! Encoding of a dynamic value. A shared node is written once and then referenced.
 
-use super::{Arena, NO_NAME, Node, Repr, Value};
+use super::{Arena, NO_NAME, Node, Repr, Value, is_box_class};
 use crate::encode::{Encode, Encoder};
 
 /// The containers and classes that an encoder has written from the arenas with one ID.
@@ -93,12 +93,23 @@ impl Written {
                 children
             }
             Node::Object { class, children } => {
+                let class_name = &arena.names[arena.classes[*class as usize].name as usize];
+                if is_box_class(class_name)
+                    && children.end - children.start == 1
+                    && !e.marks_exact_types()
+                {
+                    write_leaf(
+                        &arena.nodes[arena.children[children.start as usize] as usize],
+                        e,
+                    );
+                    return None;
+                }
+
                 if self.refers(children.number, e) {
                     return None;
                 }
                 let index = slot(&mut self.classes, arena.classes[*class as usize].number);
                 if *index == NOT_WRITTEN {
-                    let class_name = &arena.names[arena.classes[*class as usize].name as usize];
                     let fields = arena.fields(*class).iter().map(|field| &**field);
                     let adapted = e.adapted_class(class_name);
                     *index = e.define(adapted.as_deref().unwrap_or(class_name), fields) as u32;

@@ -49,6 +49,7 @@ pub enum Error {
 pub fn to_hessian(body: &[u8], limits: Limits) -> Result<Vec<u8>, Error> {
     let mut hessian = Vec::with_capacity(body.len());
     let mut encoder = Encoder::new(Dialect::Final, &mut hessian);
+    encoder.mark_exact_types();
     let mut elements_left = limits.elements_max as usize;
 
     let mut position = 0;

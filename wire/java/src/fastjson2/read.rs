@@ -250,7 +250,7 @@ impl<'a> Reader<'a, '_> {
             cursor.integer()?;
         }
 
-        let text = match cursor.scalar().unwrap_or_default().kind() {
+        let text = match cursor.scalar().unwrap_or_default().root().unboxed().kind() {
             Kind::Str(text) => text.to_owned(),
             Kind::Int(number) => number.to_string(),
             Kind::Long(number) => number.to_string(),

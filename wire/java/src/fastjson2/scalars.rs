@@ -183,6 +183,19 @@ impl<'a> Cursor<'a> {
             return self.integer().map(Value::long);
         }
 
+        let value = self.other_scalar(tag)?;
+        let class = match tag {
+            tag::BYTE => "java.lang.Byte",
+            tag::SHORT => "java.lang.Short",
+            tag::FLOAT | tag::WHOLE_FLOAT => "java.lang.Float",
+            tag::CHAR => "java.lang.Character",
+            _ => return Ok(value),
+        };
+        // The class would be lost where the declared type is `Object`.
+        Ok(Value::object(class, [("value", value)]))
+    }
+
+    fn other_scalar(&mut self, tag: u8) -> Result<Value<'a>, Error> {
         self.position += 1;
         Ok(match tag {
             tag::NULL => Value::null(),

@@ -158,6 +158,17 @@ fn an_omitted_field_is_zero_and_not_its_initial_value() {
 }
 
 #[test]
+fn a_dynamic_value_keeps_the_class_of_a_small_number() {
+    let sent = written(&vec![3_i16]);
+    let hessian = to_hessian(&sent, Limits::default()).unwrap();
+    let value = decoder(&hessian, Limits::default()).value().unwrap();
+
+    assert_eq!(value.items().next().unwrap().as_i64(), Some(3));
+    assert_eq!(value.to_typed(), Ok(vec![3_i32]));
+    assert_eq!(written(&value), sent);
+}
+
+#[test]
 fn limits_bound_the_depth_and_the_size() {
     let limits = Limits {
         depth_max: u32::MAX,

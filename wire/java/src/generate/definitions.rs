@@ -41,7 +41,7 @@ struct Field {
     initial: Option<String>,
 }
 
-fn generics(parameters: &[String]) -> String {
+fn format_generics(parameters: &[String]) -> String {
     if parameters.is_empty() {
         String::new()
     } else {
@@ -49,16 +49,16 @@ fn generics(parameters: &[String]) -> String {
     }
 }
 
-fn mentions(rust: &str, word: &str) -> bool {
+fn has_word(rust: &str, word: &str) -> bool {
     rust.split(['<', '>', ',', ' ']).any(|part| part == word)
 }
 
-fn head(class: &str, traits: &str, options: &str) -> String {
+fn format_attributes(class: &str, traits: &str, options: &str) -> String {
     format!("\n#[derive({traits}, diwan::Hessian)]\n#[hessian(class = {class:?}{options})]\n")
 }
 
 /// Fills in [`NEWTYPE`]. A value is never searched for further placeholders.
-fn newtype(name: &str, parameters: &[String], values: [(&str, String); 4]) -> String {
+fn format_newtype(name: &str, parameters: &[String], values: [(&str, String); 4]) -> String {
     let bounded = |bound: &str| {
         let bounded: Vec<String> = parameters
             .iter()
@@ -67,8 +67,8 @@ fn newtype(name: &str, parameters: &[String], values: [(&str, String); 4]) -> St
         bounded.join(", ")
     };
     let own = [
-        ("NAME", format!("{name}{}", generics(parameters))),
-        ("PLAIN", generics(parameters)),
+        ("NAME", format!("{name}{}", format_generics(parameters))),
+        ("PLAIN", format_generics(parameters)),
         ("ENCODING", bounded("hessian::Encode")),
         (
             "DECODING",
@@ -130,7 +130,7 @@ impl RustTypes<'_> {
                     ("CLASS", format!("{class:?}")),
                     ("BODY", "self.0.encode(encoder);".to_owned()),
                 ];
-                newtype(name, &["T".to_owned()], values)
+                format_newtype(name, &["T".to_owned()], values)
             }
             (Role::Exception, ..) => self.write_exception(class, name),
             (Role::Choice, _, Shape::Choice(variants)) => self.write_choice(class, name, &variants),
@@ -156,7 +156,7 @@ impl RustTypes<'_> {
 
     fn write_constants(&self, class: &str, name: &str) -> String {
         let constants = self.classes.get(class).map_or(&[][..], |it| &it.constants);
-        let mut text = head(class, "Clone, Copy, Debug, PartialEq, Eq, Hash", "");
+        let mut text = format_attributes(class, "Clone, Copy, Debug, PartialEq, Eq, Hash", "");
 
         text += &format!("pub enum {name} {{\n");
         for (java, variant) in constants.iter().zip(variants_of(constants)) {
@@ -174,7 +174,7 @@ impl RustTypes<'_> {
             .into_iter()
             .map(|(_, parameter)| parameter)
             .collect();
-        let mut text = head(class, "Clone, Debug, PartialEq", "");
+        let mut text = format_attributes(class, "Clone, Debug, PartialEq", "");
         text += "#[allow(clippy::large_enum_variant)]\n";
         text += &format!(
             "pub enum {} {{\n",
@@ -215,7 +215,7 @@ impl RustTypes<'_> {
             ("CLASS", format!("{class:?}")),
             ("BODY", body),
         ];
-        newtype(name, &parameters, values)
+        format_newtype(name, &parameters, values)
     }
 
     fn write_exception(&mut self, class: &str, name: &str) -> String {
@@ -244,13 +244,13 @@ impl RustTypes<'_> {
         options: &str,
     ) -> String {
         let parameters = self.parameters(class);
-        let generics = generics(&parameters);
+        let generics = format_generics(&parameters);
 
         // Rust rejects a type parameter that no field uses, or only a field of the same type.
         let is_used = |parameter: &&String| {
             fields
                 .iter()
-                .any(|it| mentions(&it.rust, parameter) && !mentions(&it.rust, name))
+                .any(|it| has_word(&it.rust, parameter) && !has_word(&it.rust, name))
         };
         let unused: String = parameters
             .iter()
@@ -274,7 +274,8 @@ impl RustTypes<'_> {
         };
         let options = format!("{options}{}", if has_initial { ", default" } else { "" });
 
-        let mut text = head(class, traits, &options) + &format!("pub struct {name}{generics} {{\n");
+        let mut text = format_attributes(class, traits, &options)
+            + &format!("pub struct {name}{generics} {{\n");
         for field in &fields {
             if let Some(attribute) = &field.attribute {
                 text += &format!("    #[hessian({attribute})]\n");

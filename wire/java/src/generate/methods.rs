@@ -22,7 +22,11 @@ pub(super) fn write_all(interface: &str, types: &mut RustTypes<'_>) -> String {
 
         let methods = supertype.declaration.iter().flat_map(|it| &it.methods);
         for method in methods.filter(|method| seen.insert((&method.name, &method.erased))) {
-            match write(&resolve(method, &supertype.bindings), &mut scope, types) {
+            match write_method(
+                &resolve_variables(method, &supertype.bindings),
+                &mut scope,
+                types,
+            ) {
                 Ok(line) => text += &line,
                 Err(reason) => {
                     let warning =
@@ -36,7 +40,7 @@ pub(super) fn write_all(interface: &str, types: &mut RustTypes<'_>) -> String {
 }
 
 /// Replaces the type variables of a method. Its own ones become their bounds.
-fn resolve(method: &Method, inherited: &Bindings) -> Method {
+fn resolve_variables(method: &Method, inherited: &Bindings) -> Method {
     let mut bindings = inherited.clone();
     let own = method.type_parameters.iter();
     bindings.extend(own.map(|(name, bound)| (name.clone(), bound.substitute(inherited))));
@@ -61,13 +65,13 @@ fn resolve(method: &Method, inherited: &Bindings) -> Method {
 }
 
 /// Returns the item type of Dubbo's, SOFARPC's or gRPC's stream observer.
-fn observed(declared: &Type) -> Option<Type> {
+fn observed_type(declared: &Type) -> Option<Type> {
     let is_observer = declared.raw().ends_with("StreamObserver");
     is_observer.then(|| declared.argument(0))
 }
 
 /// Writes one method. The error is the reason why it has no Rust form.
-fn write(
+fn write_method(
     method: &Method,
     scope: &mut Scope,
     types: &mut RustTypes<'_>,
@@ -87,8 +91,8 @@ fn write(
         format!(", {}: {rust}", names.claim(name))
     };
 
-    let requests = method.result.as_ref().and_then(observed);
-    let responses = method.parameters.last().and_then(observed);
+    let requests = method.result.as_ref().and_then(observed_type);
+    let responses = method.parameters.last().and_then(observed_type);
     let (parameters, value) = match (requests, responses, count) {
         (Some(request), Some(response), 1) => (
             format!(", requests: {}", types.stream(&request)),

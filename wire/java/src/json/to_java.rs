@@ -78,14 +78,17 @@ pub fn guess(json: &Json) -> Guess {
         Json::Array(_) => Guess::List,
         Json::Object(fields) => {
             if let Some((key, inner)) = marker_in(fields) {
-                let said = fields.get("$class").and_then(Json::as_str);
+                let marked = fields.get("$class").and_then(Json::as_str);
                 let constant = || Some(inner.as_str()?.rsplit_once('.')?.0);
-                return match (key, said.or_else(|| class_of_marker(key)).or_else(constant)) {
+                return match (
+                    key,
+                    marked.or_else(|| class_of_marker(key)).or_else(constant),
+                ) {
                     ("$map", _) | (_, None) => Guess::Map,
                     (_, Some(class)) => Guess::Said(class.to_owned()),
                 };
             }
-            match class_said(fields) {
+            match marked_class(fields) {
                 Some(Json::String(class)) if is_class(class) => Guess::Said(class.clone()),
                 _ => Guess::Map,
             }
@@ -95,13 +98,13 @@ pub fn guess(json: &Json) -> Guess {
 
 /// Returns the class that an object names: in `$class`, or in `@type` as written by fastjson and
 /// Jackson in Seata's saga definitions.
-fn class_said(fields: &Map<String, Json>) -> Option<&Json> {
+fn marked_class(fields: &Map<String, Json>) -> Option<&Json> {
     let of_fastjson = || fields.get("@type").filter(|class| class.is_string());
     fields.get("$class").or_else(of_fastjson)
 }
 
 /// Recognises Jackson's typed list form, `["java.util.ArrayList", [..]]`.
-fn list_said(items: &[Json]) -> Option<(&str, &[Json])> {
+fn marked_list(items: &[Json]) -> Option<(&str, &[Json])> {
     let [Json::String(class), Json::Array(items)] = items else {
         return None;
     };
@@ -327,7 +330,7 @@ fn of_list(
     declared: Option<&str>,
     types: &Types,
 ) -> Result<Value<'static>, String> {
-    if let Some((class, items)) = list_said(items) {
+    if let Some((class, items)) = marked_list(items) {
         return of_list(items, declared.or(Some(class)), types);
     }
     let class = declared.map(raw);
@@ -374,7 +377,7 @@ fn of_object(
         return of_marked(key, inner, fields.get("$class"), declared, types);
     }
 
-    let class = match class_said(fields) {
+    let class = match marked_class(fields) {
         _ if is_declared_map => None,
         Some(Json::String(class)) => Some(class.as_str()).filter(|class| is_class(class)),
         Some(_) => return Err("\"$class\" must be a string".into()),
@@ -469,16 +472,16 @@ fn of_marked(
         }
         _ => {}
     }
-    let said = class_of_marker(key).ok_or("a value with a cycle cannot be sent")?;
+    let marked = class_of_marker(key).ok_or("a value with a cycle cannot be sent")?;
     // A declared numeric or string type overrides a numeric marker, such as `$decimal` for a
     // `double`.
-    let said = class.and_then(Json::as_str).unwrap_or(said);
+    let marked = class.and_then(Json::as_str).unwrap_or(marked);
     let takes = |declared: &&str| {
-        is_number(said) && (is_number(declared) || *declared == "java.lang.String")
+        is_number(marked) && (is_number(declared) || *declared == "java.lang.String")
     };
     match declared.map(raw).filter(takes) {
         Some(declared) => convert(inner, Some(declared), types),
-        None => convert(inner, Some(said), types),
+        None => convert(inner, Some(marked), types),
     }
 }
 

@@ -205,7 +205,8 @@ impl DubboRegistry {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let list = lists.entry(subject.clone()).or_insert_with(|| {
-            let (shared, sender) = (self.shared.clone(), watch::Sender::default());
+            let shared = self.shared.clone();
+            let sender = watch::Sender::default();
             let unused = sender.clone();
             self.shared
                 .workers

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use diwan_document::Node;
 
 use super::matching::matches_glob;
-use super::{Parameters, RuleError, flag, items, scalar, text};
+use super::{Parameters, RuleError, flag_at, items_at, scalar_text, text_at};
 use crate::client::{Candidates, Provider, RoutedCall};
 
 const SEPARATORS: [char; 4] = ['&', '!', '=', ','];
@@ -137,9 +137,10 @@ impl Route {
     /// Parses the `from` and `to` of version 3.1.
     fn parse_object(node: &Node) -> Result<Self, RuleError> {
         let expression =
-            |part: &Node| Expression::parse(part, &text(part, "match").unwrap_or_default());
+            |part: &Node| Expression::parse(part, &text_at(part, "match").unwrap_or_default());
         let target = |part: &Node| {
-            let weight = text(part, "weight").map_or(Ok(WEIGHT_DEFAULT), |weight| weight.parse());
+            let weight =
+                text_at(part, "weight").map_or(Ok(WEIGHT_DEFAULT), |weight| weight.parse());
             Ok((
                 expression(part)?,
                 weight.map_err(|_| RuleError::at(part, "invalid weight"))?,
@@ -152,7 +153,7 @@ impl Route {
                 .map(expression)
                 .transpose()?
                 .unwrap_or_default(),
-            targets: items(node, "to")
+            targets: items_at(node, "to")
                 .iter()
                 .map(target)
                 .collect::<Result<_, _>>()?,
@@ -162,18 +163,18 @@ impl Route {
 
 impl ConditionRule {
     pub(super) fn parse(root: &Node) -> Result<Self, RuleError> {
-        let route = |node: &Node| match scalar(node) {
+        let route = |node: &Node| match scalar_text(node) {
             Some(text) => Route::parse_text(node, &text),
             None if node.get("from").or(node.get("to")).is_some() => Route::parse_object(node),
             None => Err(RuleError::at(node, "expected a condition")),
         };
 
         Ok(Self {
-            routes: items(root, "conditions")
+            routes: items_at(root, "conditions")
                 .iter()
                 .map(route)
                 .collect::<Result<_, _>>()?,
-            is_forced: flag(root, "force").unwrap_or(false),
+            is_forced: flag_at(root, "force").unwrap_or(false),
         })
     }
 
@@ -201,7 +202,7 @@ impl ConditionRule {
             };
             let usable: Vec<_> = route.targets.iter().filter(is_usable).collect();
 
-            match choose(&usable) {
+            match choose_by_weight(&usable) {
                 Some(target) => candidates.retain(|(_, provider)| selects(target, provider)),
                 None if self.is_forced || route.targets.is_empty() => candidates.clear(),
                 None => {}
@@ -210,7 +211,7 @@ impl ConditionRule {
     }
 }
 
-fn choose<'t>(targets: &[&'t (Expression, u32)]) -> Option<&'t Expression> {
+fn choose_by_weight<'t>(targets: &[&'t (Expression, u32)]) -> Option<&'t Expression> {
     let total = targets.iter().map(|(_, weight)| u64::from(*weight)).sum();
     let mut point = diwan_random::random().checked_rem(total)?;
 

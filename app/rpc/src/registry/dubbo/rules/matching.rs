@@ -6,7 +6,7 @@ use diwan_document::Node;
 use ipnet::IpNet;
 use regex_lite::Regex;
 
-use super::{RuleError, items, text};
+use super::{RuleError, items_at, text_at};
 
 pub(super) const ANY_HOST: &str = "0.0.0.0";
 
@@ -65,7 +65,7 @@ impl StringMatch {
         let kinds = ["exact", "prefix", "regex", "wildcard", "empty", "noempty"];
         let found = kinds
             .into_iter()
-            .find_map(|kind| Some((kind, text(node, kind)?)));
+            .find_map(|kind| Some((kind, text_at(node, kind)?)));
         let expected = || RuleError::at(node, format!("expected one of {}", kinds.join(", ")));
         let (kind, pattern) = found.ok_or_else(expected)?;
 
@@ -102,11 +102,11 @@ pub(super) struct ParameterMatch(Vec<(String, StringMatch)>);
 impl ParameterMatch {
     /// Parses the list `key` of `node`.
     pub(super) fn parse(node: &Node, key: &str) -> Result<Self, RuleError> {
-        let condition = |item: &Node| match (text(item, "key"), item.get("value")) {
+        let condition = |item: &Node| match (text_at(item, "key"), item.get("value")) {
             (Some(key), Some(value)) => Ok((key, StringMatch::parse(value)?)),
             _ => Err(RuleError::at(item, "expected `key` and `value`")),
         };
-        items(node, key)
+        items_at(node, key)
             .iter()
             .map(condition)
             .collect::<Result<_, _>>()

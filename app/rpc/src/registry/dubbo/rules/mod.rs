@@ -72,7 +72,7 @@ impl Rule {
             return Ok(Some(Self::Overrides(OverrideRule::parse(owner, &root)?)));
         }
         Ok(match key {
-            _ if !flag(&root, "enabled").unwrap_or(true) => None,
+            _ if !flag_at(&root, "enabled").unwrap_or(true) => None,
             _ if key.ends_with(TAGS) => Some(Self::Tags(TagRule::parse(&root)?)),
             _ => Some(Self::Conditions(ConditionRule::parse(&root)?)),
         })
@@ -115,7 +115,7 @@ impl Rules {
 }
 
 /// Returns a scalar as Java's `String.valueOf` does.
-fn scalar(node: &Node) -> Option<String> {
+fn scalar_text(node: &Node) -> Option<String> {
     match &node.value {
         Value::Text(text) | Value::Number(text) => Some(text.clone()),
         Value::Bool(flag) => Some(flag.to_string()),
@@ -123,18 +123,18 @@ fn scalar(node: &Node) -> Option<String> {
     }
 }
 
-fn text(node: &Node, key: &str) -> Option<String> {
-    scalar(node.get(key)?)
+fn text_at(node: &Node, key: &str) -> Option<String> {
+    scalar_text(node.get(key)?)
 }
 
-fn flag(node: &Node, key: &str) -> Option<bool> {
-    text(node, key).map(|text| text.eq_ignore_ascii_case("true"))
+fn flag_at(node: &Node, key: &str) -> Option<bool> {
+    text_at(node, key).map(|text| text.eq_ignore_ascii_case("true"))
 }
 
-fn items<'n>(node: &'n Node, key: &str) -> &'n [Node] {
+fn items_at<'n>(node: &'n Node, key: &str) -> &'n [Node] {
     node.get(key).map_or(&[], Node::items)
 }
 
-fn texts(node: &Node, key: &str) -> Vec<String> {
-    items(node, key).iter().filter_map(scalar).collect()
+fn texts_at(node: &Node, key: &str) -> Vec<String> {
+    items_at(node, key).iter().filter_map(scalar_text).collect()
 }

@@ -4,7 +4,7 @@
 use diwan_document::{Node, Value};
 
 use super::matching::{ANY_HOST, ParameterMatch, StringMatch, matches_address, matches_glob};
-use super::{Parameters, Record, RuleError, flag, items, scalar, text, texts};
+use super::{Parameters, Record, RuleError, flag_at, items_at, scalar_text, text_at, texts_at};
 use crate::client::OVERRIDE_PREFIX;
 
 /// The parameters that identify a provider, which no rule changes.
@@ -41,7 +41,7 @@ impl Item {
         };
         let parameters = entries
             .iter()
-            .filter_map(|entry| Some((entry.key.clone(), scalar(&entry.node)?)));
+            .filter_map(|entry| Some((entry.key.clone(), scalar_text(&entry.node)?)));
 
         // Version 2.7 has lists in the item, and version 3 has conditions under `match`.
         let condition = node.get("match");
@@ -49,11 +49,11 @@ impl Item {
             let address = condition.and_then(|it| it.get(key));
             let pattern = ["cird", "wildcard", "exact"]
                 .iter()
-                .find_map(|kind| text(address?, kind));
-            texts(node, list).into_iter().chain(pattern).collect()
+                .find_map(|kind| text_at(address?, kind));
+            texts_at(node, list).into_iter().chain(pattern).collect()
         };
         let names = |list: &str, key: &str| {
-            let exact = texts(node, list).into_iter();
+            let exact = texts_at(node, list).into_iter();
             let exact = exact.map(|name| {
                 Ok(if name == "*" {
                     StringMatch::Any
@@ -63,14 +63,14 @@ impl Item {
             });
             let alternatives = condition
                 .and_then(|it| it.get(key))
-                .map_or(&[][..], |it| items(it, "oneof"));
+                .map_or(&[][..], |it| items_at(it, "oneof"));
             exact
                 .chain(alternatives.iter().map(StringMatch::parse))
                 .collect::<Result<Vec<_>, _>>()
         };
 
         Ok(Self {
-            is_for_consumer: match text(node, "side").as_deref() {
+            is_for_consumer: match text_at(node, "side").as_deref() {
                 Some(side @ ("consumer" | "provider")) => side == "consumer",
                 _ => return Err(RuleError::at(node, "`side` must be consumer or provider")),
             },
@@ -136,10 +136,10 @@ impl OverrideRule {
     /// Parses the rule of `owner`, which is an application or `interface:version:group`.
     pub(super) fn parse(owner: &str, root: &Node) -> Result<Self, RuleError> {
         let is_enabled = |item: &&Node| {
-            let has_own_switch = text(item, "type").is_some_and(|kind| kind != "general");
-            flag(if has_own_switch { item } else { root }, "enabled").unwrap_or(true)
+            let has_own_switch = text_at(item, "type").is_some_and(|kind| kind != "general");
+            flag_at(if has_own_switch { item } else { root }, "enabled").unwrap_or(true)
         };
-        let enabled = items(root, "configs").iter().filter(is_enabled);
+        let enabled = items_at(root, "configs").iter().filter(is_enabled);
         let mut items = enabled.map(Item::parse).collect::<Result<Vec<_>, _>>()?;
 
         // An item for particular hosts takes precedence.

@@ -4,7 +4,7 @@
 use diwan_document::Node;
 
 use super::matching::{ParameterMatch, matches_address};
-use super::{Parameters, RuleError, flag, items, text, texts};
+use super::{Parameters, RuleError, flag_at, items_at, text_at, texts_at};
 use crate::client::{Candidates, Provider, RoutedCall};
 
 const TAG: &str = "dubbo.tag";
@@ -27,18 +27,19 @@ impl TagRule {
     pub(super) fn parse(root: &Node) -> Result<Self, RuleError> {
         let group = |node: &Node| {
             Ok(Group {
-                tag: text(node, "name").ok_or_else(|| RuleError::at(node, "a tag needs a name"))?,
-                addresses: texts(node, "addresses"),
+                tag: text_at(node, "name")
+                    .ok_or_else(|| RuleError::at(node, "a tag needs a name"))?,
+                addresses: texts_at(node, "addresses"),
                 parameters: ParameterMatch::parse(node, "match")?,
             })
         };
 
         Ok(Self {
-            groups: items(root, "tags")
+            groups: items_at(root, "tags")
                 .iter()
                 .map(group)
                 .collect::<Result<_, _>>()?,
-            is_forced: flag(root, "force").unwrap_or(false),
+            is_forced: flag_at(root, "force").unwrap_or(false),
         })
     }
 }
