@@ -11,6 +11,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use diwan_tx_client::{TxClient, TxOptions, XaPool, in_transaction};
+use sqlx::mysql::MySqlPoolOptions;
 
 async fn add(pool: &XaPool, cents: i64, pause: Duration) -> Result<(), Box<dyn Error>> {
     let mut transaction = pool.begin().await?;
@@ -33,7 +34,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let runtime = tokio::runtime::Runtime::new()?;
     let _context = runtime.enter();
     let client = TxClient::start(TxOptions::new("accounts", [coordinator]))?;
-    let pool = client.xa("accounts", runtime.block_on(sqlx::MySqlPool::connect(url))?)?;
+    let connecting = MySqlPoolOptions::new().max_connections(1).connect(url);
+    let pool = client.xa("accounts", runtime.block_on(connecting)?)?;
 
     for line in std::io::stdin().lines() {
         let line = line?;

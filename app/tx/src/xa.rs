@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use diwan_seata::{BranchType, GlobalStatus};
-use sqlx::mysql::MySqlDatabaseError;
+use sqlx::mysql::{MySqlDatabaseError, MySqlPoolOptions};
 use sqlx::pool::PoolConnection;
-use sqlx::{AssertSqlSafe, Executor as _, MySql, MySqlConnection, MySqlPool};
+use sqlx::{AssertSqlSafe, Executor as _, MySql, MySqlConnection, MySqlPool, Transaction};
 
 use crate::{Branch, TxClient, TxError, TxSetupError, current_xid};
 
@@ -22,6 +22,8 @@ const FORMAT_ID: u32 = 9752;
 /// Time for which a prepared branch keeps its connection. Only that connection can end the branch
 /// until it closes, and the coordinator may choose another process.
 const HOLD_TIME: Duration = Duration::from_secs(10);
+/// Number of connections that are reserved for commits and rollbacks.
+const ENDING_CONNECTIONS_MAX: u32 = 2;
 
 /// `XAER_NOTA`: the branch does not exist, or belongs to another open connection.
 const UNKNOWN_BRANCH: u16 = 1397;
@@ -75,6 +77,8 @@ impl Drop for Session {
 
 struct Database {
     pool: MySqlPool,
+    /// Ends branches. The connections of `pool` may all be waiting for the locks of those branches.
+    ending_pool: MySqlPool,
     /// The connections of the prepared branches, by their names.
     prepared: Mutex<HashMap<String, Session>>,
 }
@@ -109,7 +113,7 @@ impl Database {
         let name = name_of(&branch.xid, branch.id);
         let mut session = match self.take_prepared(&name) {
             Some(session) => session,
-            None => Session::open(&self.pool).await?,
+            None => Session::open(&self.ending_pool).await?,
         };
 
         let verb = if commit { "COMMIT" } else { "ROLLBACK" };
@@ -148,8 +152,15 @@ impl TxClient {
     ///
     /// Fails if the name is invalid or already registered.
     pub fn xa(&self, resource: &str, pool: MySqlPool) -> Result<XaPool, TxSetupError> {
+        // Without timeouts the pool starts no task, so this function needs no runtime.
+        let ending_pool = MySqlPoolOptions::new()
+            .max_connections(ENDING_CONNECTIONS_MAX)
+            .idle_timeout(None)
+            .max_lifetime(None)
+            .connect_lazy_with(pool.connect_options().as_ref().clone());
         let database = Arc::new(Database {
             pool,
+            ending_pool,
             prepared: Mutex::default(),
         });
 
@@ -183,24 +194,17 @@ impl XaPool {
     ///
     /// Fails if the database or the coordinator fails, or if the global transaction has ended.
     pub async fn begin(&self) -> Result<XaTransaction, XaError> {
-        let xid = current_xid();
-        let mut transaction = XaTransaction {
-            session: Session::open(&self.database.pool).await?,
-            branch: None,
-        };
-        let Some(xid) = xid else {
-            transaction.session.execute("BEGIN".to_owned()).await?;
-            return Ok(transaction);
+        let Some(xid) = current_xid() else {
+            let local = self.database.pool.begin().await?;
+            return Ok(XaTransaction(Work::Local(local)));
         };
 
+        let mut session = Session::open(&self.database.pool).await?;
         let registered = self
             .client
             .register(&xid, BranchType::Xa, &self.resource, String::new());
         let name = name_of(&xid, registered.await?);
-        transaction
-            .session
-            .execute(format!("XA START {name}"))
-            .await?;
+        session.execute(format!("XA START {name}")).await?;
 
         // A rollback between the registration and the start has found no branch, and does not come
         // again. Any later one finds the name in use, and is repeated.
@@ -209,17 +213,25 @@ impl XaPool {
             return Err(XaError::Ended { xid, status });
         }
 
-        transaction.branch = Some((self.database.clone(), name));
-        Ok(transaction)
+        Ok(XaTransaction(Work::Branch {
+            session,
+            database: self.database.clone(),
+            name,
+        }))
     }
 }
 
 /// A branch or a local transaction. Run statements on it as on a connection. Dropping it without
 /// [`commit`](Self::commit) rolls it back.
-pub struct XaTransaction {
-    session: Session,
-    /// The database and the name of the branch, unless the transaction is local.
-    branch: Option<(Arc<Database>, String)>,
+pub struct XaTransaction(Work);
+
+enum Work {
+    Local(Transaction<'static, MySql>),
+    Branch {
+        session: Session,
+        database: Arc<Database>,
+        name: String,
+    },
 }
 
 impl XaTransaction {
@@ -229,21 +241,24 @@ impl XaTransaction {
     /// # Errors
     ///
     /// Fails if the database fails.
-    pub async fn commit(mut self) -> Result<(), XaError> {
-        let Some((database, name)) = self.branch else {
-            self.session.execute("COMMIT".to_owned()).await?;
-            self.session.release();
-            return Ok(());
+    pub async fn commit(self) -> Result<(), XaError> {
+        let (mut session, database, name) = match self.0 {
+            Work::Local(local) => return Ok(local.commit().await?),
+            Work::Branch {
+                session,
+                database,
+                name,
+            } => (session, database, name),
         };
 
-        self.session.execute(format!("XA END {name}")).await?;
-        self.session.execute(format!("XA PREPARE {name}")).await?;
+        session.execute(format!("XA END {name}")).await?;
+        session.execute(format!("XA PREPARE {name}")).await?;
 
         let mut prepared = database
             .prepared
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        prepared.insert(name.clone(), self.session);
+        prepared.insert(name.clone(), session);
         let database = Arc::downgrade(&database);
         tokio::spawn(async move {
             tokio::time::sleep(HOLD_TIME).await;
@@ -261,18 +276,24 @@ impl Deref for XaTransaction {
     type Target = MySqlConnection;
 
     fn deref(&self) -> &MySqlConnection {
-        self.session
-            .0
-            .as_deref()
-            .expect("only `commit` releases the session")
+        match &self.0 {
+            Work::Local(local) => local,
+            Work::Branch { session, .. } => session
+                .0
+                .as_deref()
+                .expect("only phase two releases the session"),
+        }
     }
 }
 
 impl DerefMut for XaTransaction {
     fn deref_mut(&mut self) -> &mut MySqlConnection {
-        self.session
-            .0
-            .as_deref_mut()
-            .expect("only `commit` releases the session")
+        match &mut self.0 {
+            Work::Local(local) => local,
+            Work::Branch { session, .. } => session
+                .0
+                .as_deref_mut()
+                .expect("only phase two releases the session"),
+        }
     }
 }

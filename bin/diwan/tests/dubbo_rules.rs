@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use diwan::config::{Key, NacosClient};
+use diwan::config::{Instance, Key, NacosClient};
 use diwan::rpc::client::CallOptions;
 use diwan::rpc::registry::DubboSettings;
 use diwan::rpc::{ConsumerOptions, ErrorKind, Server, ServiceClient as _};
-use diwan_testkit::{eventually_value_async, free_host, http};
+use diwan_testkit::{eventually_value_async, free_host, http, wait_timeout};
 use serde_json::{Value, json};
 
 use crate::support::start_on_host;
@@ -138,6 +138,23 @@ async fn consumers_and_sagas_follow_tags_conditions_and_overrides() {
         result.ok()?.unwrap_err().kind()
     };
     eventually_value_async(outcome, |kind| *kind == Some(ErrorKind::Timeout)).await;
+
+    // Java consumers leave the items for providers to the providers.
+    let rule = "configs: [{side: provider, parameters: {weight: 7}}]";
+    publish("configurators", rule).await;
+    let mut listed = nacos.subscribe_service("providers:com.x.Shop:1.0:");
+    let is_changed = |instance: &Instance| instance.metadata["weight"].as_deref() == Some("7");
+    let changed = listed.wait_for(|list| {
+        list.iter()
+            .flat_map(|it| it.iter())
+            .filter(|it| is_changed(it))
+            .count()
+            == 3
+    });
+    tokio::time::timeout(wait_timeout(), changed)
+        .await
+        .unwrap()
+        .unwrap();
 }
 
 #[test]

@@ -39,6 +39,7 @@ final class Cases {
         cases.put("order-null", () -> shop.order(null));
         cases.put("same-twice", () -> shop.orders(new ArrayList<>(Collections.nCopies(2, order()))));
         cases.put("subclass", () -> shop.user(with(new VipUser(), user -> user.level = 3)));
+        cases.put("hidden-field", () -> shop.renumbered(with(new Renumbered(), entity -> entity.id = 5L)));
         cases.put("superclass", () -> shop.user(with(new User(), user -> user.name = "Ann")));
         cases.put("initialisers", () -> list(shop.query(new Query()), shop.query(with(new Query(), query -> query.pageSize = 0))));
         cases.put("tree", () -> shop.tree(with(new Node(), root -> {
@@ -100,6 +101,7 @@ final class Cases {
         cases.put("sorted-field", () -> shop.holder(with(new Holder(), holder -> holder.sorted = fill(new TreeMap<>(), "b", 1, "a", 2))));
         cases.put("set-field", () -> shop.holder(with(new Holder(), holder -> holder.lines = new HashSet<>(list(line())))));
         cases.put("enum-map", () -> shop.holder(with(new Holder(), holder -> holder.byState = fill(new EnumMap<>(State.class), State.NEW, 1))));
+        cases.put("enum-set", () -> shop.states(EnumSet.of(State.NEW)));
         cases.put("collection", () -> shop.collection(new HashSet<>(list(4L))));
         cases.put("grouped", () -> shop.grouped(map(1L, list(line()))));
 

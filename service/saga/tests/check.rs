@@ -79,6 +79,24 @@ fn a_transfer_with_a_pivot_is_accepted() {
 }
 
 #[test]
+fn a_refund_that_may_have_undone_nothing_is_reported() {
+    let not_found = "$Exception{org.springframework.web.client.HttpClientErrorException$NotFound}";
+    let lenient = with(
+        refund(),
+        json!({"Status": {not_found: "SU", "#root == true": "SU"}}),
+    );
+    let findings = told(&transfer(pivot(), json!({"Refund": lenient})), true);
+    assert_eq!(findings, ["error status /Refund"]);
+
+    let boolean = debit(json!({"Status": {"#root == true": "SU", "#root == false": "FA"}}));
+    let findings = told(&transfer(pivot(), json!({"A": boolean})), true);
+    assert!(
+        findings.contains(&"warning doubtful /A".to_owned()),
+        "{findings:?}"
+    );
+}
+
+#[test]
 fn each_rule_refuses_with_the_way_on_which_it_happens() {
     let undo = json!({"Type": "CompensationTrigger", "Next": "Failed"});
     let failed = json!({"Type": "Fail"});

@@ -171,6 +171,12 @@ pub fn applies_defaults(d: &Decoder<'_>) -> bool {
     !d.is_schemaless()
 }
 
+/// Returns whether the last of several fields with one name is the subclass's
+/// (`apache/dubbo-hessian-lite:hessian-lite/.../io/JavaSerializer.java`).
+pub fn last_field_wins(d: &Decoder<'_>) -> bool {
+    d.dialect() == Some(crate::Dialect::Final)
+}
+
 /// Returns the class of the next value. An untyped map stands for the `declared` class.
 pub fn class_or_declared<'de>(
     d: &mut Decoder<'de>,

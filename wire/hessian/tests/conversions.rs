@@ -122,3 +122,18 @@ fn times_survive_a_conversion_to_chrono() {
 
     assert!(chrono::NaiveDate::try_from(LocalDate::default()).is_err());
 }
+
+#[derive(Debug, PartialEq, diwan_hessian::Hessian)]
+#[hessian(class = "T$Shadow")]
+struct Shadow {
+    id: Option<i64>,
+}
+
+#[test]
+fn dubbo_sends_a_hidden_field_first() {
+    use diwan_hessian::{Decoder, Dialect, Limits};
+
+    let sent = b"C\x08T$Shadow\x92\x02id\x02id`N\xe5";
+    let mut decoder = Decoder::with(sent, Some(Dialect::Final), Limits::default());
+    assert_eq!(decoder.get(), Ok(Shadow { id: Some(5) }));
+}

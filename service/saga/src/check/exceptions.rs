@@ -94,8 +94,8 @@ fn of_failure(failure: Failure, binding: Binding) -> Vec<Raised> {
     let exception = failure.exception(binding, String::new());
 
     let mut all = vec![raised(exception.clone(), failure.effect(), how.clone())];
-    if failure == Failure::Status(500) {
-        // By default, Spring reports a business exception with this status.
+    if matches!(failure, Failure::Status(409 | 500)) {
+        // Business exceptions also have these statuses. Spring's default is 500.
         all.push(raised(exception, Effect::Rejected, how));
     }
     all

@@ -119,7 +119,7 @@ pub(super) fn of_exception(task: &Task, exception: &Exception) -> (Status, bool)
 
 /// Returns the status that the task's rules assign to a result, and whether that is an engine
 /// error.
-fn of_result(task: &Task, value: &Value, preset: Option<Status>) -> (Status, bool) {
+pub(super) fn of_result(task: &Task, value: &Value, preset: Option<Status>) -> (Status, bool) {
     let unclear = if task.is_for_update {
         Status::Unknown
     } else {

@@ -4,11 +4,11 @@
 use serde_json::Value;
 
 use super::exceptions::{NO_RESPONSE, possible_exceptions};
-use super::outcome::of_exception;
+use super::outcome::{of_exception, of_result};
 use super::{Finding, Loaded, Rule, Severity};
 use crate::engine::Status;
 use crate::failure::{Effect, Superclasses, is_application_class};
-use crate::lang::{State, Task, Work};
+use crate::lang::{Money, State, Task, Work};
 
 pub(super) fn check(loaded: &Loaded, superclasses: &Superclasses, findings: &mut Vec<Finding>) {
     for state in &loaded.machine.states {
@@ -22,6 +22,12 @@ pub(super) fn check(loaded: &Loaded, superclasses: &Superclasses, findings: &mut
 
         if let Some(message) = misclassified_failure(state, task, superclasses) {
             findings.push(loaded.finding(Rule::Status, Some(name), message));
+        }
+        if let Some(message) = unnoticed_refusal(loaded, state, task) {
+            findings.push(Finding {
+                severity: Severity::Warning,
+                ..loaded.finding(Rule::Doubtful, Some(name), message)
+            });
         }
         if let Some(problem) = task.call.error.clone().or_else(|| invalid_request(task)) {
             let message = format!("`{name}` cannot be called: {problem}");
@@ -41,6 +47,23 @@ pub(super) fn check(loaded: &Loaded, superclasses: &Superclasses, findings: &mut
     }
 }
 
+/// Describes a refund whose result `false` counts as success, although its debit fails with it.
+fn unnoticed_refusal(loaded: &Loaded, state: &State, task: &Task) -> Option<String> {
+    let refund = loaded.machine.state(task.compensate?);
+    let status_of_false = |task: &Task| of_result(task, &Value::Bool(false), None);
+
+    let is_unnoticed = state.money == Some(Money::Debit)
+        && status_of_false(task) == (Status::Failed, false)
+        && status_of_false(refund.task()?).0 == Status::Succeeded;
+    is_unnoticed.then(|| {
+        format!(
+            "`{}` fails by returning false, but that result of `{}` counts as a refund: if it \
+             returns a boolean, map only `#root == true` to SU",
+            state.name, refund.name
+        )
+    })
+}
+
 /// Describes a failure with an unknown effect that the task's rules treat as certain.
 fn misclassified_failure(
     state: &State,
@@ -53,7 +76,16 @@ fn misclassified_failure(
 
     let mut failures = possible_exceptions(task, superclasses).into_iter();
     failures.find_map(|raised| {
-        let treatment = match of_exception(task, &raised.exception).0 {
+        let status = of_exception(task, &raised.exception).0;
+        let is_done = matches!(status, Status::Succeeded | Status::Skipped);
+        if is_compensation && is_done && raised.effect == Effect::NoneInThisAttempt {
+            return Some(format!(
+                "`{name}` has undone nothing if it {}, but that is treated as successful: map {} to UN (unknown)",
+                raised.how, raised.exception.class
+            ));
+        }
+
+        let treatment = match status {
             _ if raised.effect != Effect::Unknown => return None,
             Status::Failed if changes_data => "failed",
             Status::Succeeded | Status::Skipped if changes_data || is_compensation => "successful",

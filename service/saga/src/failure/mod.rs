@@ -114,6 +114,8 @@ impl Failure {
             Self::Status(408) => Effect::Unknown,
             // A gateway sends these without asking the participant about earlier attempts.
             Self::Status(401 | 403..=405 | 407 | 421 | 425 | 429) => Effect::NoneInThisAttempt,
+            // An idempotency layer sends this while an earlier attempt is still running.
+            Self::Status(409) => Effect::NoneInThisAttempt,
             Self::Status(400..=499) => Effect::Rejected,
             Self::Timeout | Self::Broken | Self::Status(_) => Effect::Unknown,
         }
@@ -193,6 +195,14 @@ mod tests {
         for status in (100..200).chain(300..1_000) {
             assert!(rows.contains(&row(Failure::Status(status))), "{status}");
         }
+    }
+
+    #[test]
+    fn a_conflict_does_not_settle_an_earlier_attempt() {
+        let exception = |status| Failure::Status(status).exception(Binding::Http, String::new());
+
+        assert!(exception(409).is_of_network());
+        assert!(!exception(422).is_of_network());
     }
 
     #[test]

@@ -462,11 +462,15 @@ fn read_field(members: &Members<'_>, throwable: bool) -> TokenStream {
         },
         None => quote!(::std::result::Result::Ok(false)),
     };
-    // A superclass may have a field of the same name. It is the second occurrence on the wire, so
-    // it is passed on to the parent.
+    // A superclass may have a field of the same name. SOFA Hessian sends it second, so it is passed
+    // on to the parent. Dubbo sends it first.
+    let replaces = match members.parent {
+        Some(_) => quote!(false),
+        None => quote!(__support::last_field_wins(d)),
+    };
     quote! {
         match __support::find(OWN, name, guess) {
-            #(::std::option::Option::Some(#indices) if slots.#prefixed.is_none() => {
+            #(::std::option::Option::Some(#indices) if slots.#prefixed.is_none() || #replaces => {
                 slots.#prefixed = ::std::option::Option::Some(__hessian::Decode::decode(d)?);
                 return ::std::result::Result::Ok(true);
             })*

@@ -63,7 +63,9 @@ fn decode_proxy<'de, T: Decode<'de>>(
     };
     let mut is_proxy = false;
     for index in 0..d.field_count(head) {
-        if d.field_bytes(head, index) != b"elements" || is_proxy {
+        let name = d.field_bytes(head, index);
+        let is_of_enum_set = name == b"objects" && d.class_name(head).ends_with(".EnumSetHandler");
+        if (name != b"elements" && !is_of_enum_set) || is_proxy {
             d.skip()?;
             continue;
         }

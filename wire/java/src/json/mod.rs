@@ -130,9 +130,9 @@ fn from_object<'v>(node: ValueRef<'v>, open: &mut Open<'v>) -> Json {
     };
     let mut object = Map::from_iter([("$class".to_owned(), Json::from(class))]);
     for (name, value) in node.fields() {
-        // A field that a subclass redeclares appears twice. Keep the first, which is the
-        // subclass's.
-        if !object.contains_key(name) {
+        // A field that a subclass redeclares appears twice. The order depends on the sender, and
+        // the hidden field is usually null.
+        if object.get(name).is_none_or(Json::is_null) {
             object.insert(name.to_owned(), from_node(value, open));
         }
     }

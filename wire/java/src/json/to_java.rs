@@ -184,8 +184,12 @@ fn of_number(
         Some("short" | "java.lang.Short") => within("short", i16::MIN.into(), i16::MAX.into()),
         Some("byte" | "java.lang.Byte") => within("byte", i8::MIN.into(), i8::MAX.into()),
         Some("double" | "float" | "java.lang.Double" | "java.lang.Float") => {
-            let double = number.as_f64();
-            double.map(Value::double).ok_or_else(|| problem("double"))
+            let double = number
+                .as_f64()
+                .filter(|double| is_in_range(*double, declared));
+            double
+                .map(Value::double)
+                .ok_or_else(|| problem(declared.unwrap_or_default()))
         }
         Some(
             "java.util.Date" | "java.sql.Timestamp" | "java.sql.Date" | "java.sql.Time"
@@ -210,6 +214,12 @@ fn of_number(
             }
         },
     }
+}
+
+/// Returns false if Java would turn a finite number into an infinite `float`.
+fn is_in_range(number: f64, declared: Option<&str>) -> bool {
+    let is_float = matches!(declared, Some("float" | "java.lang.Float"));
+    !is_float || (number as f32).is_finite() == number.is_finite()
 }
 
 fn of_date(ms: i64, class: &str) -> Value<'static> {
@@ -275,7 +285,10 @@ fn of_text(text: &str, declared: Option<&str>, types: &Types) -> Result<Value<'s
         "boolean" | "java.lang.Boolean" => text.parse().map(Value::bool).map_err(|_| problem()),
         "java.util.Date" | "java.sql.Timestamp" | "java.sql.Date" | "java.sql.Time"
         | "java.util.Calendar" => {
-            let ms = time::date_ms(text).ok_or_else(|| {
+            let of_time = || {
+                time::date_ms(&format!("1970-01-01T{text}")).filter(|_| class == "java.sql.Time")
+            };
+            let ms = time::date_ms(text).or_else(of_time).ok_or_else(|| {
                 format!(
                     "{} (expected milliseconds, 2020-09-13 20:26:40 or 2020-09-13T20:26:40+08:00)",
                     problem()
@@ -284,7 +297,11 @@ fn of_text(text: &str, declared: Option<&str>, types: &Types) -> Result<Value<'s
             Ok(of_date(ms, class))
         }
         "double" | "float" | "java.lang.Double" | "java.lang.Float" => {
-            text.parse().map(Value::double).map_err(|_| problem())
+            let double = text
+                .parse()
+                .ok()
+                .filter(|double| is_in_range(*double, declared));
+            double.map(Value::double).ok_or_else(problem)
         }
         _ if is_number(class) => {
             let number: i64 = text.parse().map_err(|_| problem())?;

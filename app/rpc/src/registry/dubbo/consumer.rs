@@ -1,9 +1,7 @@
 //! The tasks that turn a registry's entries into provider lists.
 
 use std::collections::BTreeMap;
-use std::future::poll_fn;
 use std::sync::{Arc, PoisonError};
-use std::task::Poll;
 use std::time::Duration;
 
 use serde_json::Value as Json;
@@ -12,7 +10,7 @@ use tokio::time::timeout;
 
 use super::governance::{Governance, RuleFeeds, consumer_parameters};
 use super::metadata::{self, ENDPOINTS, MetadataInfo, REVISION, ServiceInfo};
-use super::store::{Feed, Record, Task, applications};
+use super::store::{Feed, Record, Task, any_of, applications};
 use super::{Levels, Shared, Subject, is_of_dubbo};
 use crate::Binding;
 use crate::binding::ServiceKey;
@@ -138,7 +136,6 @@ async fn follow_service(
     let mut in_use = Vec::new();
     let mut has_published = false;
     let mut rule_feeds = RuleFeeds::default();
-    let consumer = consumer_parameters(shared, service);
     loop {
         let listed = providers
             .as_mut()
@@ -166,6 +163,7 @@ async fn follow_service(
         // The first list must not be empty only because a part of the registry has not responded.
         has_published |= !round.records.is_empty() || round.is_complete && !round.has_failed;
 
+        let consumer = consumer_parameters(shared, service, &round.records);
         let rules = rule_feeds.current(shared, service, &round.records).await;
         for record in &mut round.records {
             rules.apply_overrides(&consumer, record);
@@ -173,7 +171,7 @@ async fn follow_service(
         round
             .records
             .retain(|record| record.get("disabled") != "true");
-        let consumer = consumer.clone();
+        let consumer = rules.tag_calls(consumer);
         governance.send_replace(Governance { rules, consumer });
 
         if has_published {
@@ -185,27 +183,17 @@ async fn follow_service(
             .iter_mut()
             .chain(instances.values_mut())
             .map(|feed| feed.changed());
-        let mut changes: Vec<Task<'_, ()>> = feeds
+        let changes: Vec<Task<'_, ()>> = feeds
             .chain(mapping.as_mut().map(|feed| feed.changed()))
             .chain(rule_feeds.changes())
             .collect();
-        let any = poll_fn(|cx| {
-            let has_changed = changes
-                .iter_mut()
-                .any(|change| change.as_mut().poll(cx).is_ready());
-            if has_changed {
-                Poll::Ready(())
-            } else {
-                Poll::Pending
-            }
-        });
         let _ = timeout(
             if round.has_failed {
                 RETRY_AFTER
             } else {
                 Duration::MAX
             },
-            any,
+            any_of(changes),
         )
         .await;
     }

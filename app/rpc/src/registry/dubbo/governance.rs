@@ -1,6 +1,7 @@
 //! Follows the rules of a service in the registry, and applies them to its calls.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,16 +13,27 @@ use super::rules::{CONDITIONS, OVERRIDES, Rule, Rules, TAGS};
 use super::store::{Feed, Parameters, Record, Task};
 use crate::binding::ServiceKey;
 use crate::client::{Candidates, ListRouter, RoutedCall};
-use crate::registry::Announcement;
+use crate::registry::announcement::local_ip_towards;
 
 /// Time for which a provider list waits for new rules. The registry may lack a configuration store.
 const RULE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the parameters that rules see for a consumer of `service`.
-pub(super) fn consumer_parameters(shared: &Shared, service: ServiceKey<'_>) -> Parameters {
-    let any_address = ([0, 0, 0, 0], 0).into();
-    let place = Announcement::default().place(any_address, &shared.store.address());
-    let host = place.map(|(host, _)| host).unwrap_or_default();
+pub(super) fn consumer_parameters(
+    shared: &Shared,
+    service: ServiceKey<'_>,
+    providers: &[Record],
+) -> Parameters {
+    // Rules name a host by its network address, even if its registry is on loopback.
+    let providers = providers
+        .iter()
+        .filter_map(|it| Some(SocketAddr::new(it.host.parse().ok()?, it.port)));
+    let peers = [shared.store.address()]
+        .into_iter()
+        .chain(providers.map(|it| it.to_string()));
+    let mut own_addresses = peers.filter_map(|peer| local_ip_towards(&peer).ok());
+    let host = own_addresses.find(|address| !address.is_loopback());
+    let host = host.unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string();
 
     let parameters = [
         ("application", &*shared.options.application),

@@ -11,10 +11,11 @@ use diwan_clock::unix_ms;
 use serde_json::json;
 use tokio::sync::oneshot;
 
+use super::governance::RuleFeeds;
 use super::metadata::{
     ENDPOINTS, MetadataInfo, OWN, REVISION, SERVICE_URL, STORAGE, ServiceInfo, VERSION,
 };
-use super::store::{Guard, Parameters, Record};
+use super::store::{Guard, Parameters, Record, any_of};
 use super::{DubboRegistry, Levels, Shared};
 use crate::SetupError;
 use crate::binding::ServiceKey;
@@ -193,7 +194,7 @@ impl Registrar for DubboRegistry {
         shared.workers.spawn(0, move || async move {
             tokio::select! {
                 _ = stopped => {}
-                () = maintained.follow_peers(parameters), if follows_peers => {}
+                () = maintained.keep_parameters(parameters, follows_peers) => {}
                 () = maintained.keep_mapping() => {}
             }
         });
@@ -293,19 +294,42 @@ impl ServiceEntry {
         });
     }
 
-    /// Asks consumers for fastjson2 once a Java provider that this process calls does so. Hessian is
-    /// more exact, but that of Dubbo 3.2 fails on ordinary values of the JDK.
-    async fn follow_peers(&self, mut parameters: Parameters) {
-        let mut has_seen = self.shared.has_seen_fastjson2.subscribe();
-        if has_seen.wait_for(|has_seen| *has_seen).await.is_ok() {
-            tracing::info!(
-                service = self.service,
-                "preferring fastjson2, as the Java providers do"
-            );
-            parameters.insert(PREFERENCE.to_owned(), "fastjson2,hessian2".to_owned());
-            self.register(parameters);
+    /// Registers the service again when an override rule changes its parameters.
+    ///
+    /// With `follows_peers`, it also asks consumers for fastjson2 once a Java provider that this process
+    /// calls does so. Hessian is more exact, but that of Dubbo 3.2 fails on ordinary values of the JDK.
+    async fn keep_parameters(&self, own: Parameters, follows_peers: bool) {
+        let mut has_seen_fastjson2 = self.shared.has_seen_fastjson2.subscribe();
+        let mut rule_feeds = RuleFeeds::default();
+        let mut registered = own.clone();
+
+        loop {
+            let mut record = Record {
+                host: self.address.0.clone(),
+                port: self.address.1,
+                parameters: own.clone(),
+            };
+            if *has_seen_fastjson2.borrow_and_update() && follows_peers {
+                record
+                    .parameters
+                    .insert(PREFERENCE.to_owned(), "fastjson2,hessian2".to_owned());
+            }
+            let rules = rule_feeds.current(&self.shared, self.key(), &[]).await;
+            rules.apply_overrides(&own, &mut record);
+
+            if record.parameters != registered {
+                tracing::info!(
+                    service = self.service,
+                    "registering with changed parameters"
+                );
+                registered = record.parameters;
+                self.register(registered.clone());
+            }
+            tokio::select! {
+                _ = has_seen_fastjson2.changed() => {}
+                () = any_of(rule_feeds.changes().collect()) => {}
+            }
         }
-        pending().await
     }
 
     async fn keep_mapping(&self) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::task::Poll;
 
 use tokio::sync::watch;
 
@@ -12,8 +13,23 @@ pub(super) type Task<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 /// Keeps an entry registered until it is dropped.
 pub(super) type Guard = Box<dyn Send>;
 
+/// Waits until one of the tasks has finished.
+pub(super) async fn any_of(mut tasks: Vec<Task<'_, ()>>) {
+    std::future::poll_fn(|context| {
+        if tasks
+            .iter_mut()
+            .any(|task| task.as_mut().poll(context).is_ready())
+        {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    })
+    .await;
+}
+
 /// A provider of a service, or an instance of an application.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Record {
     pub(super) host: String,
     pub(super) port: u16,

@@ -23,6 +23,8 @@ use tags::TagRule;
 pub(super) const TAGS: &str = ".tag-router";
 pub(super) const CONDITIONS: &str = ".condition-router";
 pub(super) const OVERRIDES: &str = ".configurators";
+/// The parameters that a Rust consumer takes only from its own options.
+const IGNORED_OVERRIDES: [&str; 4] = ["cluster", "loadbalance", "mock", "retries"];
 /// Maximum size of a rule.
 const RULE_BYTES_MAX: usize = 1 << 20;
 
@@ -69,7 +71,12 @@ impl Rule {
 
         // The items of an override rule have their own switches.
         if let Some(owner) = key.strip_suffix(OVERRIDES) {
-            return Ok(Some(Self::Overrides(OverrideRule::parse(owner, &root)?)));
+            let rule = OverrideRule::parse(owner, &root)?;
+            let is_ignored = |name: &&str| IGNORED_OVERRIDES.iter().any(|end| name.ends_with(end));
+            for parameter in rule.keys().filter(is_ignored) {
+                tracing::warn!(key, parameter, "ignoring an override that is not supported");
+            }
+            return Ok(Some(Self::Overrides(rule)));
         }
         Ok(match key {
             _ if !flag_at(&root, "enabled").unwrap_or(true) => None,
@@ -102,6 +109,16 @@ impl Rules {
                 rule.route(consumer, call, candidates);
             }
         }
+    }
+
+    /// Returns the parameters of a consumer, with the tag that the rules give to its calls.
+    pub(super) fn tag_calls(&self, mut consumer: Parameters) -> Parameters {
+        for rule in &self.0 {
+            if let Rule::Overrides(rule) = &**rule {
+                rule.tag_calls(&mut consumer);
+            }
+        }
+        consumer
     }
 
     /// Sets the parameters of a provider that the rules override.

@@ -4,6 +4,7 @@
 use diwan_document::{Node, Value};
 
 use super::matching::{ANY_HOST, ParameterMatch, StringMatch, matches_address, matches_glob};
+use super::tags::{FORCE_TAG, TAG};
 use super::{Parameters, Record, RuleError, flag_at, items_at, scalar_text, text_at, texts_at};
 use crate::client::OVERRIDE_PREFIX;
 
@@ -88,6 +89,11 @@ impl Item {
         })
     }
 
+    /// Returns whether a parameter of this item is a tag of the calls, and not of the providers.
+    fn tags_calls(&self, key: &str) -> bool {
+        self.is_for_consumer && [TAG, FORCE_TAG].contains(&key)
+    }
+
     fn applies(&self, owner: Option<&str>, consumer: &Parameters, provider: &Record) -> bool {
         let own = |key: &str| consumer.get(key).map_or("", String::as_str);
         let (application, host, port) = if self.is_for_consumer {
@@ -148,13 +154,37 @@ impl OverrideRule {
         Ok(Self { application, items })
     }
 
-    pub(super) fn apply(&self, consumer: &Parameters, provider: &mut Record) {
+    /// Returns the names of the parameters that the rule sets.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
+        let keys = self.items.iter().flat_map(|item| item.parameters.keys());
+        keys.map(String::as_str)
+    }
+
+    /// Sets the tag of a consumer's calls.
+    pub(super) fn tag_calls(&self, consumer: &mut Parameters) {
         for item in &self.items {
+            if item.applies(self.application.as_deref(), consumer, &Record::default()) {
+                let parameters = item.parameters.clone().into_iter();
+                consumer.extend(parameters.filter(|(key, _)| item.tags_calls(key)));
+            }
+        }
+    }
+
+    /// Changes a provider's parameters. The provider itself ignores the items for consumers.
+    pub(super) fn apply(&self, consumer: &Parameters, provider: &mut Record) {
+        let is_own = consumer.get("side").is_some_and(|side| side == "provider");
+
+        for item in self
+            .items
+            .iter()
+            .filter(|item| !(is_own && item.is_for_consumer))
+        {
             if !item.applies(self.application.as_deref(), consumer, provider) {
                 continue;
             }
 
-            for (key, value) in &item.parameters {
+            let parameters = item.parameters.iter();
+            for (key, value) in parameters.filter(|(key, _)| !item.tags_calls(key)) {
                 provider.parameters.insert(key.clone(), value.clone());
                 if item.is_for_consumer && key.ends_with("timeout") {
                     provider

@@ -7,9 +7,9 @@ use super::matching::{ParameterMatch, matches_address};
 use super::{Parameters, RuleError, flag_at, items_at, text_at, texts_at};
 use crate::client::{Candidates, Provider, RoutedCall};
 
-const TAG: &str = "dubbo.tag";
+pub(super) const TAG: &str = "dubbo.tag";
 /// If true, a call with a tag never falls back to the providers without one.
-const FORCE_TAG: &str = "dubbo.force.tag";
+pub(super) const FORCE_TAG: &str = "dubbo.force.tag";
 
 pub(in super::super) struct TagRule {
     groups: Vec<Group>,

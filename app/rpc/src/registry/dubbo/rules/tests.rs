@@ -183,6 +183,17 @@ fn overrides_apply_to_their_side() {
 }
 
 #[test]
+fn an_override_for_consumers_tags_their_calls() {
+    let rule = "configs: [{side: consumer, parameters: {dubbo.tag: gray}}]";
+    let rules = rules(&format!("front{OVERRIDES}"), rule);
+    let mut provider = Record::default();
+    rules.apply_overrides(&consumer(), &mut provider);
+
+    assert_eq!(provider.get("dubbo.tag"), "");
+    assert_eq!(rules.tag_calls(consumer())["dubbo.tag"], "gray");
+}
+
+#[test]
 fn an_invalid_rule_names_its_line() {
     for (key, rule, message) in [
         (

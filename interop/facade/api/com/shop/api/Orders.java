@@ -47,6 +47,14 @@ public interface Orders extends Crud<Orders.Order, Long> {
         public List<T> records;
     }
 
+    class Entity implements Serializable {
+        public Long id;
+    }
+
+    class Renumbered extends Entity {
+        public Long id;
+    }
+
     class User implements Serializable {
         public String name;
     }
@@ -133,6 +141,7 @@ public interface Orders extends Crud<Orders.Order, Long> {
     String find(String code);
     String find(Long id, State state);
     User user(User value);
+    Renumbered renumbered(Renumbered value);
     Query query(Query value);
     Node tree(Node value);
     Times times(Times value);
@@ -144,6 +153,7 @@ public interface Orders extends Crud<Orders.Order, Long> {
     List<Long> ids(List<Long> value);
     List<Order> orders(List<Order> value);
     Set<String> names(Set<String> value);
+    Set<State> states(Set<State> value);
     Collection<Long> collection(Collection<Long> value);
     Map<String, String> labels(Map<String, String> value);
     Map<String, Integer> limits(Map<String, Integer> value);

@@ -36,6 +36,7 @@ final class RustXaCheck {
         check.withoutFailures();
         check.withKills();
         check.withAnEarlyRollback();
+        check.withABusyPool();
         return check.failures;
     }
 
@@ -96,6 +97,22 @@ final class RustXaCheck {
                 slow.output.readLine();
             }
             expectEnd("a rollback that overtakes its branch", xid, 1_011);
+        }
+    }
+
+    /** The only connection of the pool waits for the lock of the branch that must be committed. */
+    private void withABusyPool() throws Exception {
+        String xid = begin();
+        try (Account killed = new Account()) {
+            killed.add(xid, 1_000);
+        }
+
+        try (Account busy = new Account()) {
+            busy.input.println("- 1 0");
+            Thread.sleep(1_500);
+            manager.commit(xid);
+            expect("the waiting statement succeeds", "ok".equals(busy.output.readLine()));
+            expectEnd("commit while the pool is busy", xid, 2_012);
         }
     }
 
