@@ -184,13 +184,24 @@ impl<'de> Decoder<'de> {
         match self.double() {
             Err(error @ Error::Tag { .. }) if self.accepts_plain => {
                 self.rewind(start);
-                let decimal = self.get::<BigDecimal>().ok();
-                decimal
-                    .and_then(|decimal| decimal.as_str().parse().ok())
-                    .ok_or(error)
+                self.next_as_double().ok_or(error)
             }
             read => read,
         }
+    }
+
+    /// Reads a boxed number, a `BigDecimal` or its text. The value is decoded only once, because a
+    /// second attempt would register its class and its reference number again.
+    #[cold]
+    fn next_as_double(&mut self) -> Option<f64> {
+        let value = self.value().ok()?;
+        if let Some(number) = value.as_f64() {
+            return Some(number);
+        }
+
+        let from_text = value.as_str().and_then(BigDecimal::new);
+        let decimal = from_text.or_else(|| value.to_typed().ok())?;
+        decimal.as_str().parse().ok()
     }
 
     /// Reads bytes, which may be a Base64 string if plain values are accepted. Null is empty.

@@ -95,13 +95,11 @@ impl Written {
             Node::Object { class, children } => {
                 let class_name = &arena.names[arena.classes[*class as usize].name as usize];
                 if is_box_class(class_name)
-                    && children.end - children.start == 1
                     && !e.marks_exact_types()
+                    && let [child] = *arena.children(*children)
+                    && arena.nodes[child as usize].is_leaf()
                 {
-                    write_leaf(
-                        &arena.nodes[arena.children[children.start as usize] as usize],
-                        e,
-                    );
+                    write_leaf(&arena.nodes[child as usize], e);
                     return None;
                 }
 

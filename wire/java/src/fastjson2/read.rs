@@ -202,9 +202,16 @@ impl<'a> Reader<'a, '_> {
     }
 
     fn fields(&mut self, target: usize) -> Result<Vec<(Rc<str>, NodeId)>, Error> {
-        let mut fields = Vec::new();
+        let mut fields: Vec<(Rc<str>, NodeId)> = Vec::new();
         while !self.cursor.accept(tag::OBJECT_END)? {
             let name = self.field_name()?;
+
+            // After a reference, fastjson2 writes the same field again with the value null.
+            let is_repeated = fields.last().is_some_and(|(last, _)| *last == name);
+            if is_repeated && self.cursor.accept(tag::NULL)? {
+                continue;
+            }
+
             let value = if &*name == "stackTrace" && self.has_stack_frames() {
                 self.stack_trace()?
             } else {
