@@ -194,9 +194,9 @@ async fn triple() {
         ("/com.x.Hello/sleep", valid.clone(), 3, "byte 0"),
         (
             say,
-            wrapped("fastjson2", b"x"),
+            wrapped("kryo", b"x"),
             3,
-            "unsupported serialization \"fastjson2\"",
+            "unsupported serialization \"kryo\"",
         ),
         (
             say,
@@ -212,7 +212,7 @@ async fn triple() {
             13,
             "ended inside a message",
         ),
-        (say, vec![1, 0, 0, 0, 0], 12, "compression is not supported"),
+        (say, vec![1, 0, 0, 0, 0], 12, "grpc-encoding is not gzip"),
         (
             say,
             vec![0, 0xff, 0xff, 0xff, 0xff],

@@ -127,8 +127,8 @@ fn answers_exceptions_and_mistakes_each_say_what_they_are() {
             "the signature has 1 types, but 2 arguments were given",
         ),
         (
-            &["com.x.Shop:1.0", "order", r#"[{"$lnog": 1}]"#],
-            "argument 1: unknown marker \"$lnog\"",
+            &["com.x.Shop:1.0", "order", r#"[{"$long": "x"}]"#],
+            "argument 1: \"x\" is not a valid long",
         ),
     ] {
         let (code, _, err) = says(arguments);

@@ -223,6 +223,8 @@ fn machine(from: Shard, to: Shard) -> Value {
                 "IsForUpdate": true,
                 "CompensateState": "TakeBack",
                 "Extensions": { "effect": "debit", "account": "$.[from]", "amount": "$.[cents]" },
+                // The method returns nothing, and throws its own exception only before any change.
+                "Status": { "#root == null": "SU", "$Exception{com.diwan.bank.AccountException}": "FA" },
                 "Catch": refused,
                 "Retry": [{ "IntervalSeconds": 0.1, "MaxAttempts": 50, "BackoffRate": 1.0 }],
                 "Next": "Credit",
