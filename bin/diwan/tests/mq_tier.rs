@@ -51,11 +51,16 @@ impl Site {
     fn start_filled(&self, builder: NodeBuilder) -> Node {
         let node = start_queue_only(builder, self.root.path(), &free_host());
         node.wait_for_upgrade();
-        send(&node, 0..MESSAGES.into());
 
-        wait_for_metric(&node, "diwan_mq_tiered_bytes", |it| {
-            it > f64::from(30 << 20)
-        });
+        // A segment takes up to 48 messages if they arrive before it is sealed.
+        for (numbers, tiered_mb) in [(0..34, 15), (34..68, 30)] {
+            send(&node, numbers);
+            wait_for_metric(&node, "diwan_mq_tiered_bytes", |it| {
+                it > f64::from(tiered_mb << 20)
+            });
+        }
+        send(&node, 68..MESSAGES.into());
+
         eventually("the files to be released", || {
             let paths = files(&node);
             paths
