@@ -224,7 +224,12 @@ fn machine(from: Shard, to: Shard) -> Value {
                 "CompensateState": "TakeBack",
                 "Extensions": { "effect": "debit", "account": "$.[from]", "amount": "$.[cents]" },
                 // The method returns nothing, and throws its own exception only before any change.
-                "Status": { "#root == null": "SU", "$Exception{com.diwan.bank.AccountException}": "FA" },
+                // An exception also has no result, so the rule for success comes last.
+                "Status": {
+                    "$Exception{com.diwan.bank.AccountException}": "FA",
+                    "$Exception{java.lang.Throwable}": "UN",
+                    "#root == null": "SU",
+                },
                 "Catch": refused,
                 "Retry": [{ "IntervalSeconds": 0.1, "MaxAttempts": 50, "BackoffRate": 1.0 }],
                 "Next": "Credit",
