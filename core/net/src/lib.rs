@@ -37,6 +37,7 @@ mod stats;
 mod stream;
 mod system_roots;
 mod tls;
+mod tls_contexts;
 mod workers;
 
 pub use address::{Address, Listening};
@@ -51,5 +52,6 @@ pub use session::{HandOver, Protocol, ProtocolWorker, Received, Recognition, Ser
 pub use socket::Socket;
 pub use stats::Stats;
 pub use tls::{ClientAuth, ClientTls, Curves, Pem, ServerTls, TlsError, check_issuer, read_pem};
+pub use tls_contexts::{PeerCertificates, TlsContext, TlsContextSettings, TlsContexts};
 pub use tokio_rustls::server::TlsStream;
 pub use workers::Workers;

@@ -258,12 +258,7 @@ impl ServerWorker {
                 };
             }
         }
-        match timeout(
-            self.options.handshake_timeout,
-            tls.acceptor().accept(stream),
-        )
-        .await
-        {
+        match timeout(self.options.handshake_timeout, tls.accept(stream)).await {
             Ok(Ok(stream)) => Ok(Stream::Tls(Box::new(stream.into()))),
             Ok(Err(error)) => Err(CloseReason::Tls(error.to_string())),
             Err(_) => Err(CloseReason::Tls(format!(

@@ -111,6 +111,20 @@ impl Socket {
         }
     }
 
+    /// Returns the local address, or `None` for a Unix socket.
+    pub fn local_addr(&self) -> Option<std::net::SocketAddr> {
+        self.stream.tcp().local_addr().ok()
+    }
+
+    /// Returns the certificates that the peer presented in the handshake, or `None` without TLS.
+    pub fn peer_certificates(&self) -> Option<crate::PeerCertificates> {
+        let Stream::Tls(stream) = &self.stream else {
+            return None;
+        };
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        Some(crate::PeerCertificates(chain.to_vec()))
+    }
+
     /// Runs a session on the socket until the connection closes.
     pub async fn run(self, open: impl FnOnce(Rc<Connection>) -> Box<dyn Session>) -> CloseReason {
         let session = open(self.connection.clone());

@@ -13,14 +13,19 @@ use rustls::crypto::{
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{
+    Acceptor, ClientHello, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier,
+};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, TlsConnector};
+
+use crate::TlsContexts;
 
 /// Error in the TLS settings.
 #[derive(Debug, Error)]
@@ -44,7 +49,21 @@ pub enum TlsError {
 /// Server-side TLS settings.
 #[derive(Clone)]
 pub struct ServerTls {
-    acceptor: Arc<RwLock<TlsAcceptor>>,
+    configs: Arc<RwLock<Configs>>,
+}
+
+#[derive(Clone)]
+enum Configs {
+    One(Arc<ServerConfig>),
+    ByName(TlsContexts),
+}
+
+impl From<TlsContexts> for ServerTls {
+    fn from(contexts: TlsContexts) -> Self {
+        Self {
+            configs: Arc::new(RwLock::new(Configs::ByName(contexts))),
+        }
+    }
 }
 
 impl fmt::Debug for ServerTls {
@@ -87,7 +106,8 @@ impl ServerTls {
     }
 
     /// Creates settings with several certificates, selected by the server name (SNI) that the
-    /// client requests. The first certificate is the default.
+    /// client requests. The first certificate is the default. All names share `clients` and the first
+    /// CA; [`TlsContexts`] gives each name its own.
     ///
     /// # Errors
     ///
@@ -123,20 +143,8 @@ impl ServerTls {
         }
         let builder = ServerConfig::builder_with_provider(Arc::new(curves.provider()))
             .with_safe_default_protocol_versions()
-            .map_err(config)?;
-        let builder = match clients {
-            ClientAuth::None => builder.with_no_client_auth(),
-            ClientAuth::Optional | ClientAuth::Required => {
-                let ca = ca.ok_or_else(|| config("clients cannot be verified without a CA"))?;
-                let roots = Arc::new(roots_of(&ca)?);
-                let provider = Arc::new(default_provider());
-                let mut verifier = WebPkiClientVerifier::builder_with_provider(roots, provider);
-                if clients == ClientAuth::Optional {
-                    verifier = verifier.allow_unauthenticated();
-                }
-                builder.with_client_cert_verifier(verifier.build().map_err(config)?)
-            }
-        };
+            .map_err(config)?
+            .with_client_cert_verifier(clients.verifier(ca.as_deref())?);
         let mut config = builder.with_cert_resolver(Arc::new(choice));
         config.alpn_protocols = alpn;
         Ok(Self::new(config))
@@ -144,13 +152,13 @@ impl ServerTls {
 
     fn new(config: ServerConfig) -> Self {
         Self {
-            acceptor: Arc::new(RwLock::new(TlsAcceptor::from(Arc::new(config)))),
+            configs: Arc::new(RwLock::new(Configs::One(Arc::new(config)))),
         }
     }
 
-    pub(crate) fn acceptor(&self) -> TlsAcceptor {
-        let acceptor = self.acceptor.read();
-        acceptor.unwrap_or_else(PoisonError::into_inner).clone()
+    fn configs(&self) -> Configs {
+        let configs = self.configs.read();
+        configs.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Performs the server handshake on a connection that was accepted elsewhere.
@@ -162,17 +170,25 @@ impl ServerTls {
         &self,
         stream: S,
     ) -> io::Result<TlsStream<S>> {
-        self.acceptor().accept(stream).await
+        match self.configs() {
+            Configs::One(config) => TlsAcceptor::from(config).accept(stream).await,
+            // The state of this handshake is large, and would otherwise be part of every connection.
+            Configs::ByName(contexts) => {
+                Box::pin(async {
+                    let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+                    let config = contexts.config_for(&start.client_hello());
+                    start.into_stream(config).await
+                })
+                .await
+            }
+        }
     }
 
     /// Switches this value and all its clones to the certificates of `other`. Only new connections
     /// are affected.
     pub fn replace(&self, other: &Self) {
-        let new = other.acceptor();
-        *self
-            .acceptor
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = new;
+        let new = other.configs();
+        *self.configs.write().unwrap_or_else(PoisonError::into_inner) = new;
     }
 }
 
@@ -200,14 +216,37 @@ pub enum ClientAuth {
     Required,
 }
 
+impl ClientAuth {
+    pub(crate) fn verifier(
+        self,
+        ca: Option<&[u8]>,
+    ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+        if self == Self::None {
+            return Ok(WebPkiClientVerifier::no_client_auth());
+        }
+
+        let ca = ca.ok_or_else(|| config("clients cannot be verified without a CA"))?;
+        let roots = Arc::new(roots_of(ca)?);
+        let mut verifier =
+            WebPkiClientVerifier::builder_with_provider(roots, Arc::new(default_provider()));
+        if self == Self::Optional {
+            verifier = verifier.allow_unauthenticated();
+        }
+        verifier.build().map_err(config)
+    }
+}
+
 /// The elliptic curves for the key exchange, in order of preference. The default allows all.
 #[derive(Clone, Debug, Default)]
-pub struct Curves(Vec<&'static dyn SupportedKxGroup>);
+pub struct Curves {
+    groups: Vec<&'static dyn SupportedKxGroup>,
+    requires_tls13: bool,
+}
 
 impl Curves {
     /// Adds `X25519`, `P256` or `P384`, in any letter case. Returns false for other names.
     pub fn add(&mut self, name: &str) -> bool {
-        self.0.push(match name.to_ascii_lowercase().as_str() {
+        self.groups.push(match name.to_ascii_lowercase().as_str() {
             "x25519" => kx_group::X25519,
             "p256" => kx_group::SECP256R1,
             "p384" => kx_group::SECP384R1,
@@ -216,10 +255,20 @@ impl Curves {
         true
     }
 
-    fn provider(&self) -> CryptoProvider {
+    /// Allows only the key exchange of TLS 1.3, and so no earlier version.
+    pub fn require_tls13(&mut self) {
+        self.requires_tls13 = true;
+    }
+
+    pub(crate) fn provider(&self) -> CryptoProvider {
         let mut provider = default_provider();
-        if !self.0.is_empty() {
-            provider.kx_groups.clone_from(&self.0);
+        if !self.groups.is_empty() {
+            provider.kx_groups.clone_from(&self.groups);
+        }
+        if self.requires_tls13 {
+            provider
+                .cipher_suites
+                .retain(|suite| suite.tls13().is_some());
         }
         provider
     }
@@ -240,7 +289,7 @@ impl ResolvesServerCert for CertificateChoice {
     }
 }
 
-fn certified_key(pem: &Pem) -> Result<Arc<CertifiedKey>, TlsError> {
+pub(crate) fn certified_key(pem: &Pem) -> Result<Arc<CertifiedKey>, TlsError> {
     let chain = pem
         .chain
         .as_deref()
@@ -483,7 +532,7 @@ pub fn check_issuer(chain: &Path, ca: &Path) -> Result<(), TlsError> {
     .map_err(|error| file(chain, error))
 }
 
-fn config(error: impl fmt::Display) -> TlsError {
+pub(crate) fn config(error: impl fmt::Display) -> TlsError {
     TlsError::Config(error.to_string())
 }
 

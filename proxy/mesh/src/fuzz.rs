@@ -13,6 +13,9 @@ pub fn fuzz_configuration(data: &[u8]) {
     crate::http::fuzz_messages(data);
     crate::wasm::fuzz_inputs(data);
     let text = String::from_utf8_lossy(data);
+    crate::route::path::server_readings(&text);
+    crate::config::certificate::host_names(data);
+
     for is_yaml in [false, true] {
         let Ok(tree) = parse(&text, is_yaml) else {
             continue;

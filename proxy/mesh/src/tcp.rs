@@ -15,8 +15,8 @@ use tokio::io::{AsyncRead as _, AsyncReadExt as _, AsyncWrite as _, AsyncWriteEx
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::cluster::{Choice, tick};
-use crate::config::{Listener, TcpProxy};
-use crate::metrics::Upstream as Counter;
+use crate::config::Listener;
+use crate::metrics::{Downstream, Upstream as Counter};
 use crate::route::Target;
 use crate::worker::Worker;
 
@@ -34,15 +34,19 @@ thread_local! {
 /// Proxies a connection to a host of the listener's cluster. Either side may half-close it.
 pub(crate) fn serve(worker: Rc<Worker>, listener: Arc<Listener>, mut caller: Socket) -> Serving {
     Box::pin(async move {
-        let Some(TcpProxy {
-            target,
-            idle_timeout,
-        }) = listener.tcp_proxy()
-        else {
+        let Some(proxy) = listener.tcp_proxy() else {
             // A reload has changed the listener's mode since the port was opened.
             return CloseReason::Requested;
         };
         let connection = caller.connection().clone();
+        let local = caller.local_addr().unwrap_or(connection.remote());
+        let Some(target) = proxy.target(connection.remote(), local) else {
+            tracing::debug!(peer = %connection.remote(), "no TCP route matches; closing the connection");
+            listener.sheet.add(worker.index, Downstream::Code403, 1);
+            end(&mut caller).await;
+            return CloseReason::Requested;
+        };
+
         // A TCP stream has no safe point to close it, so treat it as one request that a shutdown
         // waits for.
         connection.request_begins();
@@ -60,7 +64,7 @@ pub(crate) fn serve(worker: Rc<Worker>, listener: Arc<Listener>, mut caller: Soc
             caller.set_releasable();
         }
         let upstream = host.connection().clone();
-        let idle_timeout = idle_timeout.unwrap_or(listener.idle_timeout);
+        let idle_timeout = proxy.idle_timeout.unwrap_or(listener.idle_timeout);
         let (mut there, mut back) = (Way::default(), Way::default());
         let mut wake = pin!(sleep_until(Instant::now() + idle_timeout));
         let reason = poll_fn(|cx| {
@@ -177,6 +181,8 @@ async fn end(caller: &mut Socket) {
 
 async fn connect(worker: &Worker, listener: &Listener, target: &Target) -> Option<Socket> {
     let cluster = target.cluster.as_ref()?;
+    cluster.known(Duration::MAX).await;
+
     let mut tried = Vec::new();
     loop {
         let choice = Choice {

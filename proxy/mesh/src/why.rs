@@ -197,7 +197,7 @@ fn reason(mismatch: &Mismatch<'_>, question: &dyn Request) -> String {
         Mismatch::Path(wanted) => match wanted {
             PathMatch::Prefix(prefix) => format!("the path does not start with {prefix}"),
             PathMatch::Exact(path) => format!("the path is not {path}"),
-            PathMatch::Regex(regex) => format!("the path does not match {regex}"),
+            PathMatch::Regex(regex, _) => format!("the path does not match {regex}"),
         },
         Mismatch::Header(HeaderMatch { name, value }) => {
             let found = match question.header(name) {

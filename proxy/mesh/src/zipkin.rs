@@ -72,7 +72,7 @@ impl Reporter {
                 "reporter",
                 format!("{other:?} has no effect: only http is supported"),
             );
-            section.take_all();
+            section.ignore_rest();
             return None;
         }
         let sample_rate = section.decimal("sample_rate").unwrap_or(0.0);

@@ -2,6 +2,7 @@
 //! `interop/check-mesh` tests complete configurations.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod access;
 mod administration;
 mod bad_input;
 mod calls;

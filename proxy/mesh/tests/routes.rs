@@ -24,12 +24,7 @@ async fn every_form_of_condition_matches_as_in_mosn() {
         (Value::Null, &["GET /any"], &[]),
         (
             json!({ "prefix": "/admin" }),
-            &[
-                "GET //admin",
-                "GET /%61dmin/x",
-                "GET /x/../admin",
-                "GET /x%2f..%2fadmin",
-            ],
+            &["GET //admin", "GET /%61dmin/x", "GET /x/../admin"],
             &["GET /Admin", "GET /admin/../x", "GET /?/admin"],
         ),
         (

@@ -34,7 +34,7 @@ pub fn cluster(name: &str, hosts: &[SocketAddr]) -> Value {
 }
 
 /// A proxy with one worker and one listener for all protocols. The parts that `setup` may have are
-/// `clusters`, `filters`, `routes`, `virtual_hosts`, `proxy`, `network_filter` and `tracing`.
+/// `clusters`, `filters`, `routes`, `virtual_hosts`, `proxy`, `network_filter`, `tls` and `tracing`.
 pub struct Web {
     pub addr: SocketAddr,
     admin: SocketAddr,
@@ -60,7 +60,7 @@ fn write_configuration(
         "servers": [{
             "processor": 1,
             "routers": [{ "router_config_name": "r", "virtual_hosts": or("virtual_hosts", json!([{ "domains": ["*"], "routers": routes }])) }],
-            "listeners": [{ "name": "l", "address": addr.to_string(), "bind_port": true, "filter_chains": [{ "filters": chain }], "stream_filters": setup["filters"] }],
+            "listeners": [{ "name": "l", "address": addr.to_string(), "bind_port": true, "filter_chains": [{ "filters": chain, "tls_context_set": setup["tls"] }], "stream_filters": setup["filters"] }],
         }],
         "cluster_manager": { "clusters": or("clusters", json!([{ "name": "app" }])) },
         "admin": { "address": { "socket_address": { "port_value": admin.port() } } },

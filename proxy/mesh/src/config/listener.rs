@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use diwan_net::Address;
 
-use super::{Section, ServerContext, Snapshot, read_server_tls};
+use super::tcp::{TcpProxy, read_tcp};
+use super::{Section, ServerContext, Snapshot, is_restriction, read_server_tls};
 use crate::access_log::{AccessLog, Digests, Entry};
-use crate::cluster::Clusters;
 use crate::filter::{self, Environment, Filter};
 use crate::metrics::ShardedMetrics;
 use crate::request::Request;
-use crate::route::{Router, Target};
+use crate::route::Router;
 use crate::rpc::{self, Codec};
 use crate::zipkin::Reporter;
 
@@ -42,13 +42,6 @@ pub(crate) enum Mode {
         fallback: Option<TcpProxy>,
     },
     Tcp(TcpProxy),
-}
-
-/// Settings for forwarding whole TCP connections.
-#[derive(Debug)]
-pub(crate) struct TcpProxy {
-    pub(crate) target: Target,
-    pub(crate) idle_timeout: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,6 +98,11 @@ impl Listener {
             Mode::Requests { router, .. } => snapshot.routers.get(router),
             Mode::Tcp(_) => None,
         }
+    }
+
+    /// Returns whether a filter demands credentials for a normalised path.
+    pub(crate) fn guards(&self, path: &str) -> bool {
+        self.filters.iter().any(|(_, filter)| filter.guards(path))
     }
 
     /// Starts the access log entry of a request, if the listener has access logs.
@@ -167,11 +165,7 @@ pub(super) fn read_listener(
         } else {
             ""
         };
-        filter.warn(
-            "type",
-            format!("unknown filter {kind:?} is ignored{feature}"),
-        );
-        filter.take_all();
+        filter.discard(kind, format!("unknown filter {kind:?} is ignored{feature}"));
     }
     let kind = section.text("type").unwrap_or_default();
     let address = section.required("address")?;
@@ -184,21 +178,18 @@ pub(super) fn read_listener(
             let text =
                 format!("{network} is not supported, only tcp and unix: this listener is disabled");
             section.warn("network", text);
-            section.take_all();
+            section.ignore_rest();
             return None;
         }
     };
     if !section.flag("bind_port") {
         section.warn("bind_port", "is not true: this listener is disabled");
-        section.take_all();
+        section.ignore_rest();
         return None;
     }
     let chains = section.sections("filter_chains");
-    if chains.len() > 1 {
-        section.warn("filter_chains", "only the first entry has an effect");
-        for chain in &chains[1..] {
-            chain.take_all();
-        }
+    for chain in chains.iter().skip(1) {
+        chain.discard("", "only the first entry has an effect");
     }
     let Some(chain) = chains.first() else {
         section.error(
@@ -218,21 +209,24 @@ pub(super) fn read_listener(
             continue;
         };
         match (kind, &mut mode) {
-            ("proxy", _) => {
+            ("proxy", None) => {
                 falls_back = config.flag("fallback_for_unknown_protocol");
-                mode = mode.or(read_proxy(&config, has_transcoder));
+                mode = read_proxy(&config, has_transcoder);
             }
             ("tcp_proxy", Some(Mode::Requests { fallback, .. })) if falls_back => {
                 *fallback = read_tcp(&config, shared.environment.clusters)
             }
-            ("tcp_proxy", _) => {
-                mode = mode.or(read_tcp(&config, shared.environment.clusters).map(Mode::Tcp))
+            ("tcp_proxy", None) => {
+                mode = read_tcp(&config, shared.environment.clusters).map(Mode::Tcp)
+            }
+            ("proxy" | "tcp_proxy", Some(_)) => {
+                config.discard(
+                    kind,
+                    "has no effect: an earlier filter handles all connections",
+                );
             }
             ("connection_manager", _) => add_router(&config),
-            _ => {
-                filter.warn("type", format!("unknown filter {kind:?} is ignored"));
-                config.take_all();
-            }
+            _ => config.discard(kind, format!("unknown filter {kind:?} is ignored")),
         }
     }
     let Some(mode) = mode else {
@@ -250,10 +244,21 @@ pub(super) fn read_listener(
         },
         Mode::Tcp(_) => &[],
     };
+    let is_tcp = matches!(mode, Mode::Tcp(_));
+    let has_open_fallback =
+        matches!(&mode, Mode::Requests { fallback: Some(tcp), .. } if !tcp.checks_sources());
     let filters = filters.iter().filter_map(|filter| {
         let kind = filter.required("type")?;
         filter.unsupported("go_plugin_config", "loading Go plugins");
         let config = filter.section_or_empty("config")?;
+        if is_tcp {
+            config.discard(kind, "has no effect: tcp_proxy runs no stream filters");
+            return None;
+        }
+        if has_open_fallback && is_restriction(kind) {
+            config.error("", "does not apply to the connections of tcp_proxy: give that filter routes with source_addrs");
+        }
+
         Some((
             kind.to_owned(),
             filter::read_filter(kind, &config, shared.environment)?,
@@ -372,42 +377,4 @@ impl Accepts {
         self.calls.iter().all(|codec| names.contains(&codec.name()))
             && (self.http.is_none() || self.http == other.http || other.http == Some(Http::Any))
     }
-}
-
-fn read_tcp(section: &Section<'_>, clusters: &Clusters) -> Option<TcpProxy> {
-    section.not_needed(&["stat_prefix"]);
-    let routes = section.sections("routes");
-    let name = match section.text("cluster") {
-        Some(name) => name,
-        None => {
-            let Some(name) = routes.iter().find_map(|route| route.text("cluster")) else {
-                section.error("cluster", "is missing");
-                return None;
-            };
-            name
-        }
-    };
-    for route in &routes {
-        if route.text("cluster").is_some_and(|other| other != name) {
-            route.warn(
-                "cluster",
-                format!("has no effect: all connections go to {name:?}"),
-            );
-        }
-    }
-    let cluster = clusters.get(name).cloned();
-    if cluster.is_none() {
-        section.warn(
-            "cluster",
-            format!("unknown cluster {name:?}: connections will be closed"),
-        );
-    }
-    Some(TcpProxy {
-        target: Target {
-            name: name.to_owned(),
-            group: 0,
-            cluster,
-        },
-        idle_timeout: section.duration("idle_timeout"),
-    })
 }

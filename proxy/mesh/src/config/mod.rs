@@ -1,8 +1,12 @@
 //! Parsing of MOSN's configuration with Go's decoding rules. Keys that have no effect produce
 //! warnings.
 
+pub(crate) mod certificate;
 mod listener;
+mod networks;
+mod restrictions;
 mod section;
+mod tcp;
 mod tls;
 
 use std::collections::{BTreeMap, HashSet};
@@ -14,8 +18,10 @@ use std::time::Duration;
 use std::{fs, thread};
 
 pub(crate) use diwan_document::{Node, Value, parse};
-pub(crate) use listener::{Http, HttpVersion, Listener, Mode, TcpProxy};
+pub(crate) use listener::{Http, HttpVersion, Listener, Mode};
 use listener::{Shared, read_address, read_listener};
+pub(crate) use networks::Networks;
+pub(crate) use restrictions::is_restriction;
 pub use section::Diagnostic;
 pub(crate) use section::{Report, Section};
 pub(crate) use tls::{ClientContext, ServerContext, read_client_tls, read_server_tls};
@@ -216,6 +222,7 @@ fn read(report: &Report, file: &str, tree: Node, before: Option<&Snapshot>) -> O
     let servers = root.sections("servers");
     if servers.len() > 1 {
         root.warn("servers", "only the first entry has an effect");
+        servers[1..].iter().for_each(Section::ignore_rest);
     }
     let Some(server) = servers.first() else {
         root.error(
@@ -307,6 +314,9 @@ fn read(report: &Report, file: &str, tree: Node, before: Option<&Snapshot>) -> O
             root.warn("servers", text);
         }
     }
+    for listener in listeners.values() {
+        check_route_filters(server, listener, &routers);
+    }
     if listeners.is_empty() {
         server.error("listeners", "at least one enabled listener is required");
     }
@@ -342,6 +352,40 @@ fn read(report: &Report, file: &str, tree: Node, before: Option<&Snapshot>) -> O
     })
 }
 
+/// Reports the filters of routes that do not run, because their listener does not list them.
+fn check_route_filters(
+    server: &Section<'_>,
+    listener: &Listener,
+    routers: &BTreeMap<String, Arc<Router>>,
+) {
+    let Mode::Requests { router, .. } = &listener.mode else {
+        return;
+    };
+    let hosts = routers
+        .get(router)
+        .into_iter()
+        .flat_map(|router| &router.hosts);
+
+    for route in hosts.flat_map(|host| &host.routes) {
+        for (kind, filter) in &route.filters {
+            if listener.filters.iter().any(|(listed, _)| listed == kind) {
+                continue;
+            }
+
+            let text = format!(
+                "route {}: {kind} has no effect, because the stream_filters of listener {:?} do not list it",
+                route.name, listener.name
+            );
+            // A plugin process decides whether a request is admitted.
+            if filter.process().is_some() {
+                server.error("routers", text);
+            } else {
+                server.warn("routers", text);
+            }
+        }
+    }
+}
+
 fn read_tracing(section: &Section<'_>) -> (Option<Digests>, Option<Arc<Reporter>>) {
     let (is_on, driver) = (
         section.flag("enable"),
@@ -360,7 +404,7 @@ fn read_tracing(section: &Section<'_>) -> (Option<Digests>, Option<Arc<Reporter>
             format!("{driver:?} has no effect: only SOFATracer and Zipkin are supported"),
         ),
     }
-    config.take_all();
+    config.ignore_rest();
     (None, None)
 }
 

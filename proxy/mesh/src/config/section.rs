@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use diwan_document::{Entry, Node, Value};
 
+use super::restrictions::{NOT_ENFORCED, contains_restriction};
+
 /// An error or warning about a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
@@ -33,6 +35,8 @@ impl fmt::Display for Diagnostic {
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub(crate) problems: RefCell<Vec<Diagnostic>>,
+    /// The keys that were accepted without a warning, although their values were not read.
+    pub(crate) notes: RefCell<Vec<Diagnostic>>,
 }
 
 /// An object in a configuration file. Keys are case-insensitive, as in Go. Keys that were never
@@ -44,6 +48,8 @@ pub(crate) struct Section<'a> {
     line: u32,
     entries: &'a [Entry],
     used: Vec<Cell<bool>>,
+    /// Whether the section restricts access, so that its warnings are errors.
+    is_restriction: Cell<bool>,
 }
 
 impl<'a> Section<'a> {
@@ -74,22 +80,43 @@ impl<'a> Section<'a> {
             line: node.line,
             entries,
             used: vec![Cell::new(false); entries.len()],
+            is_restriction: Cell::new(false),
         })
     }
 
+    fn child(&self, path: String, node: &'a Node) -> Option<Self> {
+        let child = Self::new(self.report, self.file, path, node)?;
+        child.is_restriction.set(self.is_restriction.get());
+        Some(child)
+    }
+
+    /// Turns the further warnings of this section and of its children into errors.
+    pub(crate) fn mark_as_restriction(&self) {
+        self.is_restriction.set(true);
+    }
+
     fn say(&self, key: &str, line: u32, text: String, fatal: bool) {
+        let problem = if !fatal && self.is_restriction.get() {
+            self.diagnostic(key, line, format!("{text}; {NOT_ENFORCED}"), true)
+        } else {
+            self.diagnostic(key, line, text, fatal)
+        };
+        self.report.problems.borrow_mut().push(problem);
+    }
+
+    fn diagnostic(&self, key: &str, line: u32, text: String, fatal: bool) -> Diagnostic {
         let mut path = self.path.clone();
         if !path.is_empty() && !key.is_empty() && !key.starts_with('[') {
             path.push('.');
         }
         path.push_str(key);
-        self.report.problems.borrow_mut().push(Diagnostic {
+        Diagnostic {
             file: self.file.to_owned(),
             line,
             path,
             text,
             fatal,
-        });
+        }
     }
 
     fn line_of(&self, key: &str) -> u32 {
@@ -110,16 +137,37 @@ impl<'a> Section<'a> {
     /// Reports that `key`, if it is set, belongs to a feature that the proxy does not have.
     pub(crate) fn unsupported(&self, key: &str, feature: &str) {
         if self.has(key) {
-            self.not_needed(&[key]);
+            self.node(key);
             self.warn(key, format!("has no effect: {feature} is not supported"));
         }
     }
 
-    /// Silently accepts keys that only tune MOSN's internals.
+    /// Accepts keys whose values the proxy does not use, such as those that tune MOSN's internals.
+    /// `diwan mesh check` lists them as notes.
     pub(crate) fn not_needed(&self, keys: &[&str]) {
         for (entry, used) in self.entries.iter().zip(&self.used) {
-            used.set(used.get() || keys.iter().any(|key| same(&entry.key, key)));
+            let is_listed = keys.iter().any(|key| same(&entry.key, key));
+            if is_listed && !used.replace(true) && !entry.node.is_empty() {
+                let note = self.diagnostic(&entry.key, entry.line, "is not used".to_owned(), false);
+                self.report.notes.borrow_mut().push(note);
+            }
         }
+    }
+
+    /// Accepts the unread keys of a section that is disabled.
+    pub(crate) fn ignore_rest(&self) {
+        self.not_needed(&self.unread_keys());
+    }
+
+    /// Reports that the proxy cannot apply this section, whose name or type is `name`.
+    pub(crate) fn discard(&self, name: &str, text: impl Into<String>) {
+        let restricts = |entry: &Entry| contains_restriction(&entry.key, &entry.node);
+        if super::is_restriction(name) || self.entries.iter().any(restricts) {
+            self.mark_as_restriction();
+        }
+
+        self.warn("", text);
+        self.ignore_rest();
     }
 
     /// Returns the value of `key`, treating null as absent.
@@ -307,7 +355,7 @@ impl<'a> Section<'a> {
 
     pub(crate) fn section(&self, key: &str) -> Option<Section<'a>> {
         let node = self.node(key)?;
-        Self::new(self.report, self.file, self.way(key), node)
+        self.child(self.way(key), node)
     }
 
     /// Returns the object at `key`, or an empty one if the key is absent.
@@ -319,6 +367,7 @@ impl<'a> Section<'a> {
             path: self.way(key),
             entries: &[],
             used: Vec::new(),
+            is_restriction: self.is_restriction.clone(),
             ..*self
         })
     }
@@ -341,7 +390,7 @@ impl<'a> Section<'a> {
             .enumerate()
             .filter_map(|(index, node)| {
                 let path = format!("{}[{index}]", self.way(key));
-                Self::new(self.report, self.file, path, node)
+                self.child(path, node)
             });
         sections.collect()
     }
@@ -372,7 +421,7 @@ impl<'a> Section<'a> {
         for (entry, used) in self.entries.iter().zip(&self.used) {
             used.set(true);
             let path = self.way(&entry.key);
-            if let Some(section) = Self::new(self.report, self.file, path, &entry.node) {
+            if let Some(section) = self.child(path, &entry.node) {
                 sections.push((entry.key.as_str(), section));
             }
         }
@@ -388,21 +437,24 @@ impl<'a> Section<'a> {
             .filter(|(_, used)| !used.get());
         unread.map(|(entry, _)| entry.key.as_str()).collect()
     }
-
-    /// Marks all keys as used and returns the raw entries.
-    pub(crate) fn take_all(&self) -> &'a [Entry] {
-        for used in &self.used {
-            used.set(true);
-        }
-        self.entries
-    }
 }
 
 impl Drop for Section<'_> {
     fn drop(&mut self) {
         for (entry, used) in self.entries.iter().zip(&self.used) {
             // Go treats empty values as absent, so they need no warning.
-            if !used.get() && !entry.node.is_empty() {
+            if used.get() || entry.node.is_empty() {
+                continue;
+            }
+
+            if contains_restriction(&entry.key, &entry.node) {
+                self.say(
+                    &entry.key,
+                    entry.line,
+                    format!("has no effect; {NOT_ENFORCED}"),
+                    true,
+                );
+            } else {
                 self.say(&entry.key, entry.line, "has no effect".to_owned(), false);
             }
         }

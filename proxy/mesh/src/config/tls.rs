@@ -1,5 +1,8 @@
-use diwan_net::{ClientAuth, ClientTls, Curves, Pem, ServerTls};
+use diwan_net::{
+    ClientAuth, ClientTls, Curves, Pem, ServerTls, TlsContext, TlsContextSettings, TlsContexts,
+};
 
+use super::certificate::host_names;
 use super::{Section, read_file};
 use crate::cluster::{HostTls, hash_of};
 
@@ -7,6 +10,7 @@ use crate::cluster::{HostTls, hash_of};
 #[derive(Clone, Debug)]
 pub(crate) struct ServerContext {
     pub(crate) tls: ServerTls,
+    pub(crate) contexts: TlsContexts,
     /// Whether plaintext connections are also accepted.
     pub(crate) optional: bool,
 }
@@ -37,9 +41,16 @@ fn read_pem(section: &Section<'_>, key: &str) -> Option<Vec<u8>> {
 fn read_context(section: &Section<'_>) -> Option<Pem> {
     if !section.flag("status") {
         // MOSN ignores the rest of a context that is not enabled.
-        section.take_all();
+        if section.node("status").is_none() && section.has("require_client_cert") {
+            section.error(
+                "status",
+                "is missing: without it, there is no TLS and no client is verified",
+            );
+        }
+        section.ignore_rest();
         return None;
     }
+
     section.not_needed(&["ticket"]);
     let alpn = section.text("alpn").unwrap_or_default();
     let alpn = alpn.split(',').filter(|name| !name.is_empty());
@@ -51,8 +62,19 @@ fn read_context(section: &Section<'_>) -> Option<Pem> {
     })
 }
 
-/// Adds the curves of `ecdh_curves`, a comma-separated list.
-fn read_curves(section: &Section<'_>, curves: &mut Curves) {
+/// Reads `min_version`, and `ecdh_curves`, which is a comma-separated list.
+fn read_curves(section: &Section<'_>) -> Curves {
+    let mut curves = Curves::default();
+    let version = section.text("min_version").unwrap_or("tls_auto");
+    match &*version.to_ascii_lowercase().replace('.', "_") {
+        "tlsv1_3" => curves.require_tls13(),
+        "tls_auto" | "tlsv1_0" | "tlsv1_1" | "tlsv1_2" => {}
+        _ => section.error(
+            "min_version",
+            format!("unknown version {version:?}: expected TLSv1_2 or TLSv1_3"),
+        ),
+    }
+
     for name in section
         .text("ecdh_curves")
         .into_iter()
@@ -65,6 +87,7 @@ fn read_curves(section: &Section<'_>, curves: &mut Curves) {
             );
         }
     }
+    curves
 }
 
 pub(crate) fn read_server_tls(
@@ -74,48 +97,54 @@ pub(crate) fn read_server_tls(
 ) -> Option<ServerContext> {
     let mut sections = chain.sections("tls_context_set");
     sections.extend(chain.section("tls_context"));
-    let mut auth = ClientAuth::None;
-    let (mut contexts, mut curves) = (Vec::new(), Curves::default());
-    for section in &sections {
-        let Some(mut pem) = read_context(section) else {
-            continue;
-        };
-        read_curves(section, &mut curves);
-        if pem.alpn.is_empty() {
-            pem.alpn = alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
+
+    let contexts = sections
+        .iter()
+        .filter_map(|section| read_server_context(section, alpn));
+    let contexts = TlsContexts::new(contexts.collect())?;
+    Some(ServerContext {
+        tls: contexts.clone().into(),
+        contexts,
+        optional,
+    })
+}
+
+fn read_server_context(section: &Section<'_>, alpn: &[&str]) -> Option<TlsContext> {
+    let pem = read_context(section)?;
+    let clients = match (
+        section.flag("verify_client"),
+        section.flag("require_client_cert"),
+    ) {
+        (true, true) => ClientAuth::Required,
+        (true, false) => ClientAuth::Optional,
+        (false, false) => ClientAuth::None,
+        (false, true) => {
+            section.error(
+                "require_client_cert",
+                "admits every client unless verify_client is also true",
+            );
+            ClientAuth::None
         }
-        match (
-            section.flag("verify_client"),
-            section.flag("require_client_cert"),
-        ) {
-            (true, true) => auth = ClientAuth::Required,
-            (true, false) => auth = ClientAuth::Optional,
-            (false, true) => {
-                section.warn("require_client_cert", "has no effect without verify_client")
-            }
-            (false, false) => {}
-        }
-        contexts.push((section.text("server_name").map(str::to_owned), pem));
-    }
-    if contexts.is_empty() {
-        return None;
-    }
-    match ServerTls::with_curves(contexts, auth, &curves) {
-        Ok(tls) => Some(ServerContext { tls, optional }),
-        Err(error) => {
-            chain.error("tls_context", error.to_string());
-            None
-        }
-    }
+    };
+
+    let settings = TlsContextSettings {
+        pem,
+        default_alpn: alpn.iter().map(|name| name.as_bytes().to_vec()).collect(),
+        server_name: section.text("server_name").map(str::to_owned),
+        clients,
+        curves: read_curves(section),
+    };
+    TlsContext::new(settings, host_names)
+        .map_err(|error| section.error("", error.to_string()))
+        .ok()
 }
 
 pub(crate) fn read_client_tls(section: &Section<'_>) -> Option<ClientContext> {
     let pem = read_context(section)?;
     let verify = !section.flag("insecure_skip");
-    // This key concerns only a listener, also in MOSN.
-    section.not_needed(&["verify_client"]);
-    let mut curves = Curves::default();
-    read_curves(section, &mut curves);
+    // These keys concern only a listener, also in MOSN.
+    section.not_needed(&["verify_client", "require_client_cert"]);
+    let curves = read_curves(section);
     Some(ClientContext {
         pem,
         curves,

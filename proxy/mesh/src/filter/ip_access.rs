@@ -1,9 +1,7 @@
-use std::net::IpAddr;
-
-use ipnet::{IpNet, Ipv6Net};
+use std::net::{IpAddr, SocketAddr};
 
 use super::{Filter, Phase, Verdict};
-use crate::config::Section;
+use crate::config::{Networks, Section};
 use crate::failure::{Cause, Failure};
 use crate::request::Request;
 use crate::route::Route;
@@ -12,35 +10,23 @@ use crate::route::Route;
 #[derive(Debug)]
 pub(super) struct IpAccess {
     allow_others: bool,
-    /// Header that carries the caller's address when another proxy is in front of this one.
-    header: Option<String>,
-    rules: Vec<(bool, Vec<Network>)>,
+    forwarded: Option<ForwardedHeader>,
+    rules: Vec<(bool, Networks)>,
 }
 
-/// A network in the IPv6 address space, where IPv4 addresses have their mapped form.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Network(Ipv6Net);
-
-impl Network {
-    fn read(text: &str) -> Option<Self> {
-        let address = || text.parse::<IpAddr>().ok().map(IpNet::from);
-        match text.parse().ok().or_else(address)? {
-            IpNet::V4(net) => Ipv6Net::new(net.addr().to_ipv6_mapped(), net.prefix_len() + 96).ok(),
-            IpNet::V6(net) => Some(net),
-        }
-        .map(Self)
-    }
-
-    fn contains(self, address: IpAddr) -> bool {
-        match address {
-            IpAddr::V4(address) => self.0.contains(&address.to_ipv6_mapped()),
-            IpAddr::V6(address) => self.0.contains(&address),
-        }
-    }
+/// The header that carries the caller's address when other proxies are in front of this one.
+#[derive(Debug)]
+struct ForwardedHeader {
+    name: String,
+    /// The number of proxies that append an address. Without it, a list of addresses is rejected.
+    trusted_hops: Option<usize>,
+    /// The peers whose header is believed. The empty list stands for all.
+    trusted_proxies: Networks,
 }
 
 impl IpAccess {
     pub(super) fn read(section: &Section<'_>) -> Self {
+        section.mark_as_restriction();
         let allows = |section: &Section<'_>, key| match section.text(key) {
             Some("deny") => false,
             None | Some("allow") => true,
@@ -49,25 +35,21 @@ impl IpAccess {
                 false
             }
         };
+
         let rules = section.sections("ips");
-        let rules = rules.iter().map(|rule| {
-            let networks = rule.strings("addrs").into_iter().filter_map(|text| {
-                let network = Network::read(text);
-                if network.is_none() {
-                    rule.error(
-                        "addrs",
-                        format!("{text:?} is neither an address nor a network"),
-                    );
-                }
-                network
-            });
-            (allows(rule, "action"), networks.collect())
+        let rules = rules
+            .iter()
+            .map(|rule| (allows(rule, "action"), Networks::read(rule, "addrs")));
+        let forwarded = section.text("header").map(|name| ForwardedHeader {
+            name: name.to_owned(),
+            trusted_hops: section.number("trusted_hops"),
+            trusted_proxies: Networks::read(section, "trusted_proxies"),
         });
-        let rules = rules.collect();
+
         Self {
             allow_others: allows(section, "default_action"),
-            header: section.text("header").map(str::to_owned),
-            rules,
+            forwarded,
+            rules: rules.collect(),
         }
     }
 
@@ -75,8 +57,35 @@ impl IpAccess {
         let found = self
             .rules
             .iter()
-            .find(|(_, networks)| networks.iter().any(|network| network.contains(address)));
+            .find(|(_, networks)| networks.contains(address));
         found.map_or(self.allow_others, |(allow, _)| *allow)
+    }
+}
+
+impl ForwardedHeader {
+    /// Returns the caller's address, or `None` if the header does not establish it.
+    fn caller(&self, request: &dyn Request) -> Option<IpAddr> {
+        let peer = request.peer().ip();
+        let names_proxies = !self.trusted_proxies.is_empty();
+        if self.trusted_hops == Some(0) || names_proxies && !self.trusted_proxies.contains(peer) {
+            return Some(peer);
+        }
+
+        // The caller can write the start of the list itself, so entries are counted from the end.
+        let lines = request.header_values(&self.name);
+        let entries: Vec<&str> = lines.iter().flat_map(|line| line.split(',')).collect();
+        let entry = match (self.trusted_hops, &entries[..]) {
+            (Some(hops), _) => entries[entries.len().checked_sub(hops)?],
+            (None, [only]) => only,
+            (None, []) if !names_proxies => return Some(peer),
+            (None, _) => return None,
+        };
+
+        let with_port = entry
+            .trim()
+            .parse::<SocketAddr>()
+            .map(|address| address.ip());
+        with_port.or_else(|_| entry.trim().parse()).ok()
     }
 }
 
@@ -86,46 +95,17 @@ impl Filter for IpAccess {
     }
 
     fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
-        let named = self.header.as_ref().and_then(|name| request.header(name));
-        // In a list added by a chain of proxies, the first address is the original caller.
-        let named = named
-            .as_deref()
-            .and_then(|text| text.split(',').next()?.trim().parse().ok());
-        let address = named.unwrap_or_else(|| request.peer().ip());
-        if self.allows(address) {
-            return Verdict::Continue;
-        }
-        let text = format!("{}: access denied for {address}", request.target());
-        Verdict::Refuse(Failure::new(Cause::Denied, text))
-    }
-}
+        let caller = match &self.forwarded {
+            Some(header) => header.caller(request),
+            None => Some(request.peer().ip()),
+        };
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn networks_contain_their_addresses_and_no_others() {
-        let cases = [
-            ("10.1.0.0/16", "10.1.255.255", true),
-            ("10.1.0.0/16", "10.2.0.0", false),
-            ("0.0.0.0/0", "192.0.2.1", true),
-            ("0.0.0.0/0", "2001:db8::1", false),
-            ("127.0.0.9", "127.0.0.9", true),
-            ("127.0.0.9", "127.0.0.8", false),
-            ("2001:db8::/32", "2001:db8:1::", true),
-            ("::/0", "2001:db8::1", true),
-            ("::/0", "192.0.2.1", true),
-            ("10.1.0.0/16", "::ffff:10.1.0.1", true),
-        ];
-        for (network, address, expected) in cases {
-            let found = Network::read(network)
-                .unwrap()
-                .contains(address.parse().unwrap());
-            assert_eq!(found, expected, "{address} in {network}");
-        }
-        for wrong in ["10.0.0.0/33", "10.0.0", "", "10.0.0.0/-1"] {
-            assert_eq!(Network::read(wrong), None, "{wrong:?}");
-        }
+        let reason = match caller {
+            Some(address) if self.allows(address) => return Verdict::Continue,
+            Some(address) => format!("access denied for {address}"),
+            None => "access denied: the forwarded address is invalid or does not fit trusted_hops"
+                .to_owned(),
+        };
+        Verdict::Refuse(Failure::new(Cause::Denied, reason).within(request.target()))
     }
 }

@@ -101,6 +101,16 @@ pub(crate) trait Filter: Debug + Send + Sync {
     /// Checks a request. The route is available only in [`Phase::AfterRoute`].
     fn check(&self, request: &dyn Request, route: Option<&Route>) -> Verdict;
 
+    /// Returns the indexes of the filter's rules that apply to a path.
+    fn rules_for(&self, _path: &str) -> Vec<usize> {
+        Vec::new()
+    }
+
+    /// Returns whether the filter demands credentials for a path.
+    fn guards(&self, _path: &str) -> bool {
+        false
+    }
+
     /// Returns the plugin process that the filter calls, if any. The process is killed when the
     /// proxy exits.
     fn process(&self) -> Option<&Arc<Process>> {
@@ -134,12 +144,11 @@ pub(crate) fn read_filter(
         "transcoder" => Arc::new(transcode::Rules::read(config)),
         // In older versions of MOSN, this filter responded to heartbeats. The proxy always does.
         "healthcheck" => {
-            config.take_all();
+            config.ignore_rest();
             return None;
         }
         other => {
-            config.warn("", format!("unknown filter {other:?} is ignored"));
-            config.take_all();
+            config.discard(other, format!("unknown filter {other:?} is ignored"));
             return None;
         }
     })

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use diwan_net::Connection;
 use tokio::time::Instant;
 
+use super::ambiguous_path::safe_spelling;
+use super::client_policy::TlsCaller;
 use super::forward::{Forwarding, Options};
 use super::record::{Delivery, Record};
 use super::{Body, RequestHead, Response, grpc, local};
@@ -26,7 +28,7 @@ pub(super) struct Caller {
     /// The listener as it was configured when the connection was opened.
     pub(super) listener: Arc<Listener>,
     pub(super) connection: Rc<Connection>,
-    pub(super) is_tls: bool,
+    pub(super) tls: Option<TlsCaller>,
 }
 
 impl Caller {
@@ -39,6 +41,7 @@ impl Caller {
 pub(super) struct HttpRequest<'a> {
     pub(super) head: &'a RequestHead,
     pub(super) parts: HttpParts<'a>,
+    /// The normalised path. It is borrowed only if the caller's path is plain.
     path: Cow<'a, str>,
     caller: &'a Caller,
     listener: &'a Listener,
@@ -56,7 +59,11 @@ impl<'a> HttpRequest<'a> {
     ) -> Self {
         let parts = HttpParts {
             method: head.method.as_str(),
-            scheme: if caller.is_tls { "https" } else { "http" },
+            scheme: if caller.tls.is_some() {
+                "https"
+            } else {
+                "http"
+            },
             target: &head.target,
         };
         Self {
@@ -68,6 +75,17 @@ impl<'a> HttpRequest<'a> {
             moment,
             body_bytes: body.length().unwrap_or(0),
         }
+    }
+
+    pub(super) fn with_path<'p>(&'p self, path: &'p str) -> HttpRequest<'p> {
+        HttpRequest {
+            path: Cow::Borrowed(path),
+            ..*self
+        }
+    }
+
+    fn has_plain_path(&self) -> bool {
+        matches!(self.path, Cow::Borrowed(_))
     }
 }
 
@@ -182,7 +200,16 @@ impl Exchange {
             options: Options::default(),
         };
         let router = listener.router(&snapshot).map(|router| &**router);
-        let result = if listener.filters.is_empty() {
+        let check_tls = |tls: &TlsCaller| {
+            tls.check(
+                &snapshot,
+                listener,
+                &request.authority().unwrap_or_default(),
+            )
+        };
+        let result = if let Some(Err(failure)) = caller.tls.as_ref().map(check_tls) {
+            Err(failure)
+        } else if listener.filters.is_empty() && request.has_plain_path() {
             let route = router.and_then(|router| router.find(&request));
             stage
                 .follow(route.map(|route| &**route), &request, body)
@@ -241,6 +268,17 @@ impl RequestStage<'_> {
         let (mut progress, mut moment) = (Progress::default(), self.record.began);
         loop {
             let request = HttpRequest::new(self.caller, self.listener, head, &body, moment);
+
+            // A filter may have changed the path, or a header that selects another route.
+            if progress.route.is_none()
+                && !request.has_plain_path()
+                && let Some(path) = safe_spelling(&request, router)?
+            {
+                let replaced = ..request.parts.raw_path().len();
+                head.target.replace_range(replaced, &path);
+                continue;
+            }
+
             let Some(verdict) = progress.advance(&self.listener.filters, router, &request) else {
                 return self.follow(progress.route.as_deref(), &request, body).await;
             };

@@ -11,13 +11,14 @@ use tokio::time::timeout;
 use super::exchange::{Caller, HttpRequest};
 use super::record::Record;
 use super::replay::{Replay, Role};
-use super::{Attempts, Body, RequestHead, Response, Source as _, grpc, local};
+use super::{Attempts, Body, RequestHead, Response, Source as _, ambiguous_path, grpc, local};
 use crate::cluster::{Cluster, Host, OutlierRule};
 use crate::config::{HttpVersion, Mode};
 use crate::failure::{Cause, Failure};
 use crate::filter::Mirroring;
 use crate::metrics::Downstream as Counter;
 use crate::request::Request as _;
+use crate::route::path::has_traversal;
 use crate::route::{Forward, Scope};
 use crate::rpc::Call;
 use crate::transcode::{Transcoded, Transcoder, grpc_response};
@@ -43,6 +44,14 @@ impl Forwarding<'_> {
         record: &mut Record,
         mut body: Body,
     ) -> Result<Response, Failure> {
+        // A rewrite can create `..`, as when `/files../x` has `/files` replaced by `/static/`.
+        if self
+            .rewritten_path()
+            .is_some_and(|path| has_traversal(&path))
+        {
+            return Err(ambiguous_path::rejection_of(self.request));
+        }
+
         let head = self.request.head;
         let transcoder = self
             .options
@@ -149,6 +158,12 @@ impl Forwarding<'_> {
             .or_else(default)
     }
 
+    fn rewritten_path(&self) -> Option<String> {
+        self.route
+            .rewrite
+            .path(self.request.parts, self.request.path()?)
+    }
+
     /// Returns the request with the route's changes to its headers, path and host.
     fn head_for(&self, cluster: Option<&Cluster>, host: Option<&Host>) -> Cow<'_, RequestHead> {
         let (request, rewrite) = (self.request, &self.route.rewrite);
@@ -162,7 +177,7 @@ impl Forwarding<'_> {
             options.apply(&mut head.to_mut().headers);
         }
         let raw = request.parts.raw_path();
-        if let Some(path) = rewrite.path(raw, request.path().unwrap_or(raw)) {
+        if let Some(path) = self.rewritten_path() {
             head.to_mut().target.replace_range(..raw.len(), &path);
             head.to_mut().headers.set("x-mosn-original-path", raw);
         }

@@ -5,8 +5,10 @@
 //! Bodies are streams throughout. A WebSocket is a request and a response whose bodies last until
 //! the connection closes.
 
+mod ambiguous_path;
 mod attempts;
 mod body;
+mod client_policy;
 mod exchange;
 mod forward;
 pub(crate) mod grpc;
@@ -58,7 +60,9 @@ pub(crate) fn serve(
         worker,
         listener,
         connection: socket.connection().clone(),
-        is_tls: socket.is_tls(),
+        tls: socket
+            .peer_certificates()
+            .map(client_policy::TlsCaller::new),
     });
     let connection = caller.connection.clone();
     let serving: Serving = if is_two {

@@ -10,7 +10,7 @@ use super::{HeaderRules, Scope, Variable, path};
 use crate::cluster::{Cluster, hash_of};
 use crate::config::HttpVersion;
 use crate::failure::{Cause, Failure};
-use crate::request::{Request, cookie};
+use crate::request::{HttpParts, Request, cookie};
 use crate::worker::random_percent;
 
 /// The default response timeout (`mosn/mosn:pkg/types/const.go`, GlobalTimeout).
@@ -199,22 +199,22 @@ pub(crate) struct Rewrite {
 
 impl Rewrite {
     /// Returns the rewritten and encoded path, or `None` if no rewrite applies. `normal` is the
-    /// normalised form of `raw`.
-    pub(crate) fn path(&self, raw: &str, normal: &str) -> Option<String> {
+    /// request's normalised path.
+    pub(crate) fn path(&self, request: HttpParts<'_>, normal: &str) -> Option<String> {
         let rewritten = if let Some((prefix, instead)) = &self.prefix {
             let rest = normal.strip_prefix(prefix.as_str())?;
             // Keep escapes such as `%2F` in the rest, unless normalisation also removed segments.
-            let is_same =
-                |raw: &&str| percent_encoding::percent_decode_str(raw).decode_utf8_lossy() == rest;
-            let rest = raw
+            let is_same = |raw: &&str| path::decode_where(raw, |_| true) == rest;
+            let rest = request
+                .raw_path()
                 .strip_prefix(prefix.as_str())
                 .filter(is_same)
-                .map_or_else(|| path::encode(rest), Cow::Borrowed);
+                .map_or_else(|| path::encode(rest), str::to_owned);
             format!("{}{rest}", path::encode_target(instead))
         } else {
             let (regex, instead) = self.regex.as_ref()?;
             let rewritten = regex.replace_all(normal, instead.as_str());
-            (rewritten != normal).then(|| path::encode(&rewritten).into_owned())?
+            (rewritten != normal).then(|| path::encode(&rewritten))?
         };
         Some(if rewritten.starts_with('/') {
             rewritten

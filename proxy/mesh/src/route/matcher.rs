@@ -12,6 +12,8 @@ use crate::request::Request;
 #[derive(Debug, Default)]
 pub(crate) struct Matcher {
     pub(crate) path: Option<PathMatch>,
+    /// Whether the route denies access, so that its path also matches loosely.
+    is_denial: bool,
     method: Option<String>,
     headers: Vec<HeaderMatch>,
     variables: Vec<VariableMatch>,
@@ -23,7 +25,8 @@ pub(crate) enum PathMatch {
     Prefix(String),
     /// Compared without regard to letter case.
     Exact(String),
-    Regex(Regex),
+    /// A pattern, and its variant that ignores letter case.
+    Regex(Regex, Regex),
 }
 
 #[derive(Debug)]
@@ -66,7 +69,9 @@ impl Matcher {
     /// Returns the first condition that fails. The caller formats it only if needed.
     pub(crate) fn mismatch(&self, request: &dyn Request) -> Option<Mismatch<'_>> {
         if let Some(wanted) = &self.path
-            && !request.path().is_some_and(|path| wanted.matches(path))
+            && !request.path().is_some_and(|path| {
+                wanted.matches(path) || self.is_denial && wanted.matches_loosely(path)
+            })
         {
             return Some(Mismatch::Path(wanted));
         }
@@ -93,8 +98,13 @@ impl Matcher {
 
     /// Parses a `match` section. MOSN uses only one kind of condition, so the keys of the other
     /// kinds stay unread and are reported as having no effect.
-    pub(super) fn read(section: &Section<'_>) -> Option<Self> {
+    pub(super) fn read(section: &Section<'_>, is_denial: bool) -> Option<Self> {
+        if is_denial {
+            section.mark_as_restriction();
+        }
+
         let mut matcher = Self {
+            is_denial,
             path: PathMatch::read(section),
             ..Self::default()
         };
@@ -165,7 +175,7 @@ impl PathMatch {
         } else if let Some(path) = section.text("path") {
             Some(Self::Exact(path.to_owned()))
         } else {
-            read_regex(section, "regex", section.text("regex")?).map(Self::Regex)
+            Self::read_pattern(section, section.text("regex")?)
         }
     }
 
@@ -174,8 +184,33 @@ impl PathMatch {
             Self::Prefix(prefix) => path.starts_with(prefix),
             Self::Exact(exact) if exact.is_ascii() => path.eq_ignore_ascii_case(exact),
             Self::Exact(exact) => path.to_lowercase() == exact.to_lowercase(),
-            Self::Regex(regex) => regex.is_match(path),
+            Self::Regex(regex, _) => regex.is_match(path),
         }
+    }
+
+    /// Returns whether the path matches for a server that ignores letter case and a trailing slash,
+    /// as Express does.
+    pub(crate) fn matches_loosely(&self, path: &str) -> bool {
+        let bare = path.strip_suffix('/').unwrap_or(path);
+        match self {
+            Self::Prefix(prefix) => {
+                let start = path.as_bytes().get(..prefix.len());
+                start.is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))
+                    || bare.eq_ignore_ascii_case(prefix.trim_end_matches('/'))
+            }
+            Self::Exact(exact) => bare.eq_ignore_ascii_case(exact.trim_end_matches('/')),
+            Self::Regex(_, caseless) => {
+                caseless.is_match(bare) || caseless.is_match(&format!("{bare}/"))
+            }
+        }
+    }
+
+    pub(crate) fn read_pattern(section: &Section<'_>, pattern: &str) -> Option<Self> {
+        let regex = read_regex(section, "regex", pattern)?;
+        Some(Self::Regex(
+            regex,
+            read_regex(section, "regex", &format!("(?i){pattern}"))?,
+        ))
     }
 }
 

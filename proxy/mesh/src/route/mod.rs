@@ -56,7 +56,11 @@ impl Router {
         {
             return Some(only);
         }
-        let authority = request.authority().unwrap_or_default().to_ascii_lowercase();
+        self.host_named(&request.authority().unwrap_or_default())
+    }
+
+    pub(crate) fn host_named(&self, authority: &str) -> Option<&VirtualHost> {
+        let authority = authority.to_ascii_lowercase();
         let (name, port) = split_port(&authority);
         let rank = |domain: &str| {
             let (pattern, wanted_port) = split_port(domain);
@@ -94,7 +98,7 @@ impl Router {
 }
 
 /// Splits an authority or a domain pattern into its name and its port, which may be empty.
-fn split_port(authority: &str) -> (&str, &str) {
+pub(crate) fn split_port(authority: &str) -> (&str, &str) {
     authority
         .rsplit_once(':')
         .filter(|(_, port)| !port.contains(']'))

@@ -1,39 +1,146 @@
-//! Normalisation of HTTP paths. Routes match the normalised path, because servers treat `//admin`,
-//! `/%61dmin` and `/x/../admin` as `/admin` (`mosn/mosn:pkg/stream/http/stream.go`).
+//! The spellings of an HTTP path. Rules match its normalised form, as in
+//! `mosn/mosn:pkg/stream/http/stream.go`, but servers differ in how they read the same path.
 
 use std::borrow::Cow;
 
-use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{
+    AsciiSet, CONTROLS, percent_decode_str, percent_encode_byte, utf8_percent_encode,
+};
+
+/// A decoded byte that is not part of UTF-8, as in GBK, is held as the private character with this
+/// offset, so that a rewrite can restore it.
+const RAW_BYTE_OFFSET: u32 = 0x10_ff00;
+/// The characters that separate segments or their parameters for some server.
+const SEPARATORS: &[u8] = b"/\\;";
+
+/// Returns whether all servers read a path in the same way.
+pub(crate) fn is_plain(raw: &str) -> bool {
+    let mut previous = 0;
+    raw.bytes().all(|byte| {
+        let follows_slash = std::mem::replace(&mut previous, byte) == b'/';
+        !(matches!(byte, b'%' | b';' | b'\\') || follows_slash && matches!(byte, b'/' | b'.'))
+    })
+}
 
 /// Decodes a path, merges repeated slashes and resolves `.` and `..`.
 pub(crate) fn normalize(raw: &str) -> Cow<'_, str> {
-    let bytes = raw.as_bytes();
-    let is_plain =
-        !bytes.contains(&b'%') && !bytes.windows(2).any(|pair| matches!(pair, b"//" | b"/."));
-    if is_plain || !raw.starts_with('/') {
+    if is_plain(raw) || !raw.starts_with('/') {
         return Cow::Borrowed(raw);
     }
-    let decoded = percent_decode_str(raw).decode_utf8_lossy();
-    let mut path = String::with_capacity(decoded.len());
+    Cow::Owned(resolve_segments(&decode_where(raw, |_| true)))
+}
+
+/// Returns an equivalent request path without needless escapes, repeated slashes, `.` and `..`.
+pub(crate) fn canonical_spelling(raw: &str) -> String {
+    resolve_segments(&decode_where(raw, needs_no_escape))
+}
+
+/// Returns whether some server would shorten the path, because it finds `.`, `..` or a null byte.
+pub(crate) fn has_traversal(raw: &str) -> bool {
+    let decoded = decode_where(raw, |_| true);
+    let is_dots = |segment: &str| matches!(segment.split(';').next(), Some("." | ".."));
+    decoded.contains('\0') || decoded.split(['/', '\\']).any(is_dots)
+}
+
+/// Returns the paths that servers may see in `raw`. Tomcat removes `;` parameters, Express decodes
+/// nothing before it selects a handler, and others take `%2F` or a backslash for a slash.
+pub(crate) fn server_readings(raw: &str) -> Vec<String> {
+    let steps: [fn(&str) -> String; 6] = [
+        remove_parameters,
+        |path| decode_where(path, needs_no_escape),
+        |path| decode_where(path, |byte| SEPARATORS.contains(&byte)),
+        |path| path.replace('\\', "/"),
+        remove_parameters,
+        resolve_segments,
+    ];
+
+    let mut readings = vec![raw.to_owned()];
+    for step in steps {
+        readings.extend(Vec::from_iter(readings.iter().map(|path| step(path))));
+        readings.sort_unstable();
+        readings.dedup();
+    }
+
+    // The remaining characters have no other spelling than their escape.
+    let is_escape_only = |byte| !needs_no_escape(byte) && !SEPARATORS.contains(&byte);
+    readings
+        .iter()
+        .map(|path| decode_where(path, is_escape_only))
+        .collect()
+}
+
+fn needs_no_escape(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"-._~:@!$&'()*+,=".contains(&byte)
+}
+
+fn remove_parameters(path: &str) -> String {
+    let segments = path
+        .split('/')
+        .filter_map(|segment| segment.split(';').next());
+    segments.collect::<Vec<_>>().join("/")
+}
+
+/// Decodes the escapes of the bytes for which `is_wanted` returns true.
+pub(crate) fn decode_where(path: &str, is_wanted: impl Fn(u8) -> bool) -> String {
+    let mut bytes = Vec::with_capacity(path.len());
+    let mut position = 0;
+    while let Some(&byte) = path.as_bytes().get(position) {
+        let escaped = escape_at(path, position).filter(|&byte| is_wanted(byte));
+        bytes.push(escaped.unwrap_or(byte));
+        position += if escaped.is_some() { 3 } else { 1 };
+    }
+
+    let mut decoded = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        decoded.push_str(chunk.valid());
+        let raw_bytes = chunk.invalid().iter();
+        decoded.extend(
+            raw_bytes.filter_map(|&byte| char::from_u32(RAW_BYTE_OFFSET + u32::from(byte))),
+        );
+    }
+    decoded
+}
+
+fn escape_at(path: &str, position: usize) -> Option<u8> {
+    let escape = path
+        .get(position..position + 3)
+        .filter(|text| text.starts_with('%'))?;
+    let mut decoded = percent_decode_str(escape);
+    decoded.next().filter(|_| decoded.next().is_none())
+}
+
+fn resolve_segments(path: &str) -> String {
+    let mut resolved = String::with_capacity(path.len());
     let mut ends_with_slash = false;
-    for segment in decoded.split('/') {
+    for segment in path.split('/') {
         ends_with_slash = matches!(segment, "" | "." | "..");
         if segment == ".." {
-            path.truncate(path.rfind('/').unwrap_or(0));
+            resolved.truncate(resolved.rfind('/').unwrap_or(0));
         } else if !ends_with_slash {
-            path.push('/');
-            path.push_str(segment);
+            resolved.push('/');
+            resolved.push_str(segment);
         }
     }
+
     if ends_with_slash {
-        path.push('/');
+        resolved.push('/');
     }
-    Cow::Owned(path)
+    resolved
 }
 
 /// Encodes a normalised path for a request line.
-pub(crate) fn encode(path: &str) -> Cow<'_, str> {
-    utf8_percent_encode(path, RESERVED).into()
+pub(crate) fn encode(path: &str) -> String {
+    let mut encoded = String::with_capacity(path.len());
+    for letter in path.chars() {
+        match u32::from(letter).checked_sub(RAW_BYTE_OFFSET) {
+            Some(byte @ 0x80..) => encoded.push_str(percent_encode_byte(byte as u8)),
+            _ => encoded.extend(utf8_percent_encode(
+                letter.encode_utf8(&mut [0; 4]),
+                RESERVED,
+            )),
+        }
+    }
+    encoded
 }
 
 /// Encodes the characters that a request line cannot contain, and keeps existing escapes.
@@ -73,6 +180,16 @@ mod tests {
         ] {
             assert_eq!(normalize(raw), expected, "{raw}");
             assert_eq!(normalize(&encode(expected)), expected, "{raw}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn the_canonical_spelling_keeps_the_meaning(raw in "(/(a|é|%61|%D6|%2F|%25|%3B|;|%20){0,3}){1,5}") {
+            let normal = normalize(&raw);
+            assert_eq!(normalize(&canonical_spelling(&raw)), normal);
+            assert_eq!(normalize(&encode(&normal)), normal);
+            assert!(server_readings(&raw).contains(&normal.into_owned()));
         }
     }
 }

@@ -70,13 +70,11 @@ impl Context<'_> {
             self.route(route, name, &outer).map(Arc::new)
         });
         let routes = routes.collect();
-        if let Some(filters) = section.section("per_filter_config")
-            && !filters.take_all().is_empty()
+        if let Some(filters) = section
+            .section("per_filter_config")
+            .filter(|it| !it.unread_keys().is_empty())
         {
-            section.warn(
-                "per_filter_config",
-                "has no effect on a virtual host: set it on each route",
-            );
+            filters.discard("", "has no effect on a virtual host: set it on each route");
         }
         VirtualHost {
             name,
@@ -91,8 +89,10 @@ impl Context<'_> {
         name: String,
         outer: &[HeaderRules; 2],
     ) -> Option<Route> {
+        let direct = section.section("direct_response");
+        let status = direct.as_ref().and_then(|direct| direct.number("status"));
         let matcher = match section.section("match") {
-            Some(conditions) => Matcher::read(&conditions)?,
+            Some(conditions) => Matcher::read(&conditions, matches!(status, Some(401 | 403)))?,
             None => Matcher::default(),
         };
         // Route metadata is only used by a control plane.
@@ -105,14 +105,17 @@ impl Context<'_> {
             .filter_map(|(kind, config)| {
                 let filter = filter::read_filter(kind, &config, self.environment)?;
                 if filter.phase() == Phase::BeforeRoute {
+                    // Any of these filters can reject a request.
+                    config.mark_as_restriction();
                     config.warn("", "has no effect: this filter runs before routing");
+                    return None;
                 }
                 Some((kind.to_owned(), filter))
             });
         let filters = filters.collect();
-        let action = if let Some(direct) = section.section("direct_response") {
+        let action = if let Some(direct) = direct {
             Action::Direct {
-                status: direct.number("status").unwrap_or(200),
+                status: status.unwrap_or(200),
                 body: direct.text("body").unwrap_or_default().to_owned(),
             }
         } else if let Some(redirect) = section.section("redirect") {

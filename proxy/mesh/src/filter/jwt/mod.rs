@@ -16,7 +16,7 @@ use crate::config::Section;
 use crate::failure::{Failure, LocalResponse};
 use crate::metrics::Downstream as Counter;
 use crate::request::Request;
-use crate::route::{HeaderOptions, PathMatch, Route, read_regex};
+use crate::route::{HeaderOptions, PathMatch, Route};
 use crate::worker::Worker;
 
 #[derive(Debug)]
@@ -29,6 +29,7 @@ pub(super) struct JwtAuthn {
 
 impl JwtAuthn {
     pub(super) fn read(section: &Section<'_>, clusters: &Clusters) -> Self {
+        section.mark_as_restriction();
         let providers = section.section("providers");
         let providers = providers
             .map(|all| all.named_sections())
@@ -59,24 +60,23 @@ impl JwtAuthn {
         }
     }
 
-    fn requirement(&self, request: &dyn Request) -> Option<&Arc<Requirement>> {
+    fn requirements(&self, request: &dyn Request) -> Vec<Arc<Requirement>> {
         let is_preflight = || {
             request.http().is_some_and(|http| http.method == "OPTIONS")
                 && request.header("origin").is_some()
                 && request.header("access-control-request-method").is_some()
         };
         if self.bypass_cors_preflight && is_preflight() {
-            return None;
+            return Vec::new();
         }
         // An RPC call gets a path, so that it cannot bypass the rules of a listener with several
         // protocols.
         let of_call = request.is_call().then(|| format!("/{}", request.target()));
-        let path = request.path().or(of_call.as_deref())?;
-        self.rules
-            .iter()
-            .find(|(wanted, _)| wanted.matches(path))?
-            .1
-            .as_ref()
+        let path = request.path().or(of_call.as_deref()).unwrap_or_default();
+        let rules = self.rules_for(path).into_iter();
+        rules
+            .filter_map(|index| self.rules[index].1.clone())
+            .collect()
     }
 }
 
@@ -86,18 +86,14 @@ fn reject_unknown_keys(section: &Section<'_>) {
     for key in section.unread_keys() {
         section.error(key, "is not supported");
     }
-    section.take_all();
+    section.ignore_rest();
 }
 
 fn read_path(section: &Section<'_>) -> Option<PathMatch> {
     let path = match section.section(section.key("safe_regex")) {
         Some(safe) => {
             safe.not_needed(&[safe.key("google_re2")]);
-            PathMatch::Regex(read_regex(
-                &safe,
-                "regex",
-                &format!("^(?:{})$", safe.required("regex")?),
-            )?)
+            PathMatch::read_pattern(&safe, &format!("^(?:{})$", safe.required("regex")?))?
         }
         None => PathMatch::read(section).unwrap_or(PathMatch::Prefix(String::new())),
     };
@@ -110,6 +106,26 @@ impl Filter for JwtAuthn {
         Phase::BeforeRoute
     }
 
+    /// Returns the first rule that matches, after the earlier ones that match only loosely. Rules
+    /// without a requirement are left out.
+    fn rules_for(&self, path: &str) -> Vec<usize> {
+        let mut applying = Vec::new();
+        for (index, (wanted, requirement)) in self.rules.iter().enumerate() {
+            let is_match = wanted.matches(path);
+            if requirement.is_some() && (is_match || wanted.matches_loosely(path)) {
+                applying.push(index);
+            }
+            if is_match {
+                break;
+            }
+        }
+        applying
+    }
+
+    fn guards(&self, path: &str) -> bool {
+        !self.rules_for(path).is_empty()
+    }
+
     fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
         // Hosts trust the headers with claims, so the caller's own copies are always removed.
         let trusted = self.providers.iter().flat_map(Provider::output_headers);
@@ -117,7 +133,8 @@ impl Filter for JwtAuthn {
             add: Vec::new(),
             remove: trusted.cloned().collect(),
         };
-        let Some(requirement) = self.requirement(request).cloned() else {
+        let mut requirements = self.requirements(request);
+        let Some(requirement) = requirements.pop() else {
             return if edits.is_empty() {
                 Verdict::Continue
             } else {
@@ -135,7 +152,15 @@ impl Filter for JwtAuthn {
             request.listener().sheet.clone(),
         );
         Verdict::Wait(Box::pin(async move {
-            let result = requirement.check(&providers, &tokens, &mut edits).await;
+            let mut result = requirement.check(&providers, &tokens, &mut edits).await;
+            for earlier in requirements {
+                result = result.and(
+                    earlier
+                        .check(&providers, &tokens, &mut HeaderOptions::default())
+                        .await,
+                );
+            }
+
             let counter = if result.is_ok() {
                 Counter::JwtAllowed
             } else {
