@@ -14,6 +14,7 @@ pub fn fuzz_configuration(data: &[u8]) {
     crate::wasm::fuzz_inputs(data);
     let text = String::from_utf8_lossy(data);
     crate::route::path::server_readings(&text);
+    crate::transcode::Template::parse(&text);
     crate::config::certificate::host_names(data);
 
     for is_yaml in [false, true] {

@@ -54,5 +54,5 @@ mod worker;
 mod zipkin;
 
 pub use config::Diagnostic;
-pub use mesh::{Applications, LogLevel, Mesh, check};
+pub use mesh::{Applications, LogLevel, Mesh, check, check_with_notes};
 pub use why::{RouteQuery, why};

@@ -106,6 +106,15 @@ pub fn check(file: &str) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
     load(file, None).map(|(_, problems)| problems)
 }
 
+/// Like [`check`], but also returns the keys that the proxy accepts without needing their values.
+///
+/// # Errors
+///
+/// Returns all diagnostics if at least one of them is fatal.
+pub fn check_with_notes(file: &str) -> Result<(Vec<Diagnostic>, Vec<Diagnostic>), Vec<Diagnostic>> {
+    load(file, None).map(|(snapshot, warnings)| (warnings, snapshot.notes))
+}
+
 impl Mesh {
     /// Starts a proxy from a configuration file, and returns it with the configuration's warnings.
     ///
@@ -477,7 +486,7 @@ impl Inner {
             (std::mem::take(&mut state.ports), state.snapshot.clone())
         };
         let (to, moving) = std::sync::mpsc::channel();
-        let within = snapshot.graceful_timeout.min(HAND_OVER_MAX);
+        let within = snapshot.graceful_timeout;
         for port in ports.into_values() {
             let to = to.clone();
             self.admin.spawn(0, move || release(port, within, to));
@@ -574,9 +583,6 @@ impl Inner {
     }
 }
 
-/// Maximum handover time, chosen so that a replaced process exits within 15 s. The new process
-/// forwards the responses of slower calls.
-const HAND_OVER_MAX: Duration = Duration::from_secs(13);
 /// Time to wait for the final responses at the end of a handover.
 const LAST_ANSWERS: Duration = Duration::from_secs(1);
 

@@ -13,6 +13,10 @@ pub(crate) struct Members {
     pub(crate) hosts: Vec<Arc<Host>>,
     /// The eligible hosts for each label selection of the cluster.
     groups: Vec<Group>,
+    /// The labels of each group.
+    pub(super) selections: Vec<Metadata>,
+    /// The hosts for a request whose subset has no healthy host.
+    fallback: Group,
 }
 
 /// A host as described by the configuration, DNS or a registry.
@@ -106,31 +110,38 @@ impl Subsets {
         })
     }
 
-    fn select(&self, wanted: &Metadata, hosts: &[Arc<Host>]) -> Vec<usize> {
-        let having = |labels: &Metadata| -> Vec<usize> {
-            let has = |host: &Host| {
-                let mut labels = labels.iter();
-                labels.all(|(key, value)| host.metadata.get(key) == Some(value))
-            };
-            let members = hosts.iter().enumerate().filter(|(_, host)| has(host));
-            members.map(|(index, _)| index).collect()
-        };
-        if self
+    /// Returns the indexes of the hosts in a subset. A request without labels may use all hosts
+    /// (`mosn/mosn:pkg/upstream/cluster/subset_loadbalancer.go`).
+    pub(super) fn select(&self, wanted: &Metadata, hosts: &[Arc<Host>]) -> Vec<usize> {
+        let is_subset = self
             .selectors
             .iter()
-            .any(|keys| keys.iter().eq(wanted.keys()))
-        {
-            let members = having(wanted);
-            if !members.is_empty() {
-                return members;
-            }
+            .any(|keys| keys.iter().eq(wanted.keys()));
+        if is_subset || wanted.is_empty() {
+            hosts_with(wanted, hosts)
+        } else {
+            Vec::new()
         }
+    }
+
+    fn select_fallback(&self, hosts: &[Arc<Host>]) -> Vec<usize> {
         match &self.fallback {
             Fallback::None => Vec::new(),
             Fallback::Any => (0..hosts.len()).collect(),
-            Fallback::Labels(labels) => having(labels),
+            Fallback::Labels(labels) => hosts_with(labels, hosts),
         }
     }
+}
+
+fn hosts_with(labels: &Metadata, hosts: &[Arc<Host>]) -> Vec<usize> {
+    let has_labels = |host: &Host| {
+        labels
+            .iter()
+            .all(|(key, value)| host.metadata.get(key) == Some(value))
+    };
+    (0..hosts.len())
+        .filter(|&index| has_labels(&hosts[index]))
+        .collect()
 }
 
 impl Members {
@@ -146,10 +157,29 @@ impl Members {
             };
             Group::new(members, &hosts)
         });
+        let fallback = subsets.map(|subsets| subsets.select_fallback(&hosts));
+
         Self {
             groups: groups.collect(),
+            selections: selections.to_vec(),
+            fallback: Group::new(fallback.unwrap_or_default(), &hosts),
             hosts,
         }
+    }
+
+    /// Returns a group, or the fallback if the group has no healthy host or does not exist.
+    fn usable_group(&self, index: usize) -> &Group {
+        let is_usable = |group: &&Group| {
+            self.fallback.hosts().is_empty()
+                || group
+                    .hosts()
+                    .iter()
+                    .any(|&host| self.hosts[host].is_healthy())
+        };
+        self.groups
+            .get(index)
+            .filter(is_usable)
+            .unwrap_or(&self.fallback)
     }
 
     /// Selects a host of a [group](Cluster::group) for the next request.
@@ -160,15 +190,14 @@ impl Members {
         choice: &Choice<'_>,
     ) -> Option<&Arc<Host>> {
         let index = self
-            .groups
-            .get(group)?
+            .usable_group(group)
             .choose(cluster, &self.hosts, choice)?;
         Some(&self.hosts[index])
     }
 
     /// Returns the hosts of a group.
     pub(crate) fn of(&self, group: usize) -> impl Iterator<Item = &Arc<Host>> {
-        let members = self.groups.get(group).map(Group::hosts).unwrap_or_default();
+        let members = self.usable_group(group).hosts();
         members.iter().map(|&index| &self.hosts[index])
     }
 }

@@ -5,6 +5,7 @@ mod breaker;
 mod discovery;
 mod health;
 mod host;
+mod http_probe;
 mod members;
 mod outlier;
 mod read;
@@ -29,6 +30,9 @@ pub(crate) use outlier::OutlierRule;
 pub(crate) use read::read_clusters;
 
 use crate::metrics::ShardedMetrics;
+
+/// The group index of labels that no host has.
+const NO_GROUP: usize = usize::MAX;
 
 /// Clusters by name.
 pub(crate) type Clusters = BTreeMap<String, Arc<Cluster>>;
@@ -99,11 +103,33 @@ impl Cluster {
         if let Some(known) = selections.iter().position(|known| known == wanted) {
             return known;
         }
+
+        // The clusters of services that were called before a reload need the same indexes.
+        for service in self.services() {
+            service.group(wanted);
+        }
         selections.push(wanted.clone());
         let hosts = self.members.load().hosts.clone();
         let members = Members::new(hosts, self.subsets.as_ref(), &selections);
         self.members.store(Arc::new(members));
         selections.len() - 1
+    }
+
+    /// Returns the group that has a request's labels in addition to those of `group`.
+    pub(crate) fn narrow(&self, group: usize, labels: &Metadata) -> usize {
+        let Some(subsets) = self.subsets.as_ref().filter(|_| !labels.is_empty()) else {
+            return group;
+        };
+        let members = self.members();
+        let mut wanted = members.selections.get(group).cloned().unwrap_or_default();
+        wanted.extend(labels.clone());
+
+        match members.selections.iter().position(|known| *known == wanted) {
+            Some(known) => known,
+            // Callers choose the labels, so only those that a host has may create a group.
+            None if subsets.select(&wanted, &members.hosts).is_empty() => NO_GROUP,
+            None => self.group(&wanted),
+        }
     }
 
     /// Returns the current hosts.

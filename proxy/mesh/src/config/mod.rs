@@ -59,6 +59,8 @@ pub(crate) struct Snapshot {
     pub(crate) upgrade_folder: Option<String>,
     /// The raw configuration, for the admin API.
     pub(crate) tree: Node,
+    /// The keys that were accepted although the proxy does not use them.
+    pub(crate) notes: Vec<Diagnostic>,
     /// ID that is unique among the snapshots of this process.
     pub(crate) id: u64,
 }
@@ -348,6 +350,7 @@ fn read(report: &Report, file: &str, tree: Node, before: Option<&Snapshot>) -> O
         workers,
         upgrade_folder,
         tree,
+        notes: report.notes.take(),
         id: NEXT_ID.fetch_add(1, Relaxed),
     })
 }

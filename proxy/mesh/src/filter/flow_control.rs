@@ -1,21 +1,36 @@
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use diwan_guard::{Call, Decision, Entry, Guard, Resource, Rules};
 use serde_json::json;
 
 use super::{Filter, Phase, Verdict};
 use crate::config::Section;
-use crate::failure::{Cause, Failure};
+use crate::failure::{Failure, LocalResponse};
 use crate::request::Request;
 use crate::route::Route;
 
 /// The `flowControlFilter`, which rate-limits requests with the flow rules of Sentinel for Go
 /// (`alibaba/sentinel-golang:core/flow/rule.go`).
+#[derive(Clone)]
 pub(super) struct FlowControl {
     is_on: bool,
+    key: LimitKey,
+    /// The resources that have a rule.
+    resources: Arc<[String]>,
     status: u16,
+    body: Bytes,
     guard: Guard,
+}
+
+/// The part of an HTTP request that names its resource. An RPC call is limited by its service.
+#[derive(Clone, Copy)]
+enum LimitKey {
+    Path,
+    PathAndQuery,
+    Query,
 }
 
 impl fmt::Debug for FlowControl {
@@ -29,17 +44,23 @@ impl fmt::Debug for FlowControl {
 impl FlowControl {
     pub(super) fn read(section: &Section<'_>) -> Self {
         section.not_needed(&["app_name", "log_path", "monitor", "callback_name"]);
-        if let Some(other) = section.text("limit_key_type").filter(|key| *key != "PATH") {
-            section.warn(
-                "limit_key_type",
-                format!("{other:?} has no effect: HTTP requests are limited by path, RPC calls by service"),
-            );
-        }
+        let key = match section.text("limit_key_type").unwrap_or("PATH") {
+            "PATH" => LimitKey::Path,
+            "URI" => LimitKey::PathAndQuery,
+            "ARG" => LimitKey::Query,
+            other => {
+                section.warn(
+                    "limit_key_type",
+                    format!("{other:?} has no effect: expected PATH, URI or ARG"),
+                );
+                LimitKey::Path
+            }
+        };
+
         let action = section.section("action");
         let status = action.as_ref().and_then(|action| action.number("status"));
-        if let Some(action) = &action {
-            action.not_needed(&["body"]);
-        }
+        let body = action.as_ref().and_then(|action| action.text("body"));
+
         let sections = section.sections("rules");
         let rules: Vec<_> = sections.iter().filter_map(read_rule).collect();
         let guard = Guard::default();
@@ -54,7 +75,17 @@ impl FlowControl {
         }
         Self {
             is_on: section.flag("global_switch"),
+            key,
+            resources: sections
+                .iter()
+                .filter_map(|rule| rule.text("resource"))
+                .map(str::to_owned)
+                .collect(),
             status: status.unwrap_or(509),
+            body: body
+                .unwrap_or("current request is limited")
+                .to_owned()
+                .into(),
             guard,
         }
     }
@@ -67,8 +98,14 @@ impl FlowControl {
             "{target}: rate limited; retry after {:?}",
             refusal.retry_after
         );
-        let failure = Failure::new(Cause::Status(self.status).named(), text);
-        Some(Verdict::Refuse(failure))
+        let response = LocalResponse {
+            headers: [("content-type", "text/plain; charset=utf-8")]
+                .into_iter()
+                .collect(),
+            body: self.body.clone(),
+            grpc_status: None,
+        };
+        Some(Verdict::Refuse(Failure::local(self.status, text, response)))
     }
 }
 
@@ -119,25 +156,33 @@ impl Filter for FlowControl {
         Phase::AfterRoute
     }
 
+    fn rules_for(&self, path: &str) -> Vec<usize> {
+        let has_path = |resource: &String| self.is_on && resource.split('?').next() == Some(path);
+        self.resources
+            .iter()
+            .position(has_path)
+            .into_iter()
+            .collect()
+    }
+
     fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
         if !self.is_on {
             return Verdict::Continue;
         }
-        let target = match request.path() {
-            Some(path) => path.to_owned(),
-            None => request.target(),
+        let query = request.http().and_then(|http| http.query());
+        let target = match (request.path(), self.key, query) {
+            (None, ..) => request.target(),
+            (Some(_), LimitKey::Query, _) => query.unwrap_or_default().to_owned(),
+            (Some(path), LimitKey::PathAndQuery, Some(query)) => format!("{path}?{query}"),
+            (Some(path), ..) => path.to_owned(),
         };
+
         let resource = self.guard.resource(&target);
         let mut entry = Entry::default();
         let now_ns = diwan_call::at_ns(request.moment().into_std());
         match ask(&resource, &mut entry, now_ns) {
             Decision::Wait(wait) => {
-                let status = self.status;
-                let this = Self {
-                    is_on: true,
-                    status,
-                    guard: self.guard.clone(),
-                };
+                let this = self.clone();
                 Verdict::Wait(Box::pin(async move {
                     this.wait(resource, entry, wait, target).await
                 }))

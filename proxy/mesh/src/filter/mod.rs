@@ -4,6 +4,7 @@ mod demo;
 mod fault;
 mod flow_control;
 mod gzip;
+mod header_to_metadata;
 mod ip_access;
 mod jwt;
 mod mirror;
@@ -22,7 +23,7 @@ pub(crate) use mirror::Mirroring;
 pub(crate) use payload_limit::PayloadLimit;
 pub(crate) use plugin::Process;
 
-use crate::cluster::{Clusters, OutlierRule};
+use crate::cluster::{Clusters, Metadata, OutlierRule};
 use crate::config::Section;
 use crate::failure::{Cause, Failure};
 use crate::request::Request;
@@ -68,6 +69,8 @@ pub(crate) enum Extension {
     Gzip(Arc<Gzip>),
     Mirror(Mirroring),
     Outliers(Arc<OutlierRule>),
+    /// Adds labels to those that the route requires of a host, and changes the headers.
+    Subset(Metadata, HeaderOptions),
     Transcode(Arc<Transcoder>),
     Wasm(Arc<Plugin>),
 }
@@ -127,6 +130,7 @@ pub(crate) fn read_filter(
     Some(match kind {
         "fault" => Arc::new(fault::Fault::read(config)),
         "flowControlFilter" => Arc::new(flow_control::FlowControl::read(config)),
+        "header_to_metadata" => Arc::new(header_to_metadata::HeaderToMetadata::read(config)),
         "ip_access" => Arc::new(ip_access::IpAccess::read(config)),
         "payload_limit" => Arc::new(PayloadLimit::read(config)),
         "demo" => Arc::new(demo::Demo::read(config)),

@@ -214,7 +214,15 @@ impl<'a> Attempts<'a> {
                     grpc::status(&response.headers).map_or(response.status, grpc::http_status)
                 })
             };
+            // A host that closes the connection has usually executed the request. MOSN never repeats it.
+            let is_lost_change = || {
+                outcome
+                    .as_ref()
+                    .is_err_and(|failure| failure.cause != Cause::Timeout)
+                    && !head_for(&attempt.host).method.is_safe()
+            };
             let wants_retry = retries_left > 0
+                && !is_lost_change()
                 && self
                     .retry
                     .as_ref()

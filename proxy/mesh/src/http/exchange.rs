@@ -296,6 +296,10 @@ impl RequestStage<'_> {
                     self.options.mirroring = Some(mirroring)
                 }
                 Verdict::Extend(Extension::Outliers(rule)) => self.options.outliers = Some(rule),
+                Verdict::Extend(Extension::Subset(labels, edits)) => {
+                    self.options.labels.extend(labels);
+                    edits.apply(&mut head.headers);
+                }
                 Verdict::Extend(Extension::Transcode(transcoder)) => {
                     self.options.transcoder = Some(transcoder)
                 }

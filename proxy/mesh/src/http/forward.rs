@@ -12,7 +12,7 @@ use super::exchange::{Caller, HttpRequest};
 use super::record::Record;
 use super::replay::{Replay, Role};
 use super::{Attempts, Body, RequestHead, Response, Source as _, ambiguous_path, grpc, local};
-use crate::cluster::{Cluster, Host, OutlierRule};
+use crate::cluster::{Cluster, Host, Metadata, OutlierRule};
 use crate::config::{HttpVersion, Mode};
 use crate::failure::{Cause, Failure};
 use crate::filter::Mirroring;
@@ -26,6 +26,7 @@ use crate::transcode::{Transcoded, Transcoder, grpc_response};
 /// The parts that filters have in forwarding a request.
 #[derive(Default)]
 pub(super) struct Options {
+    pub(super) labels: Metadata,
     pub(super) mirroring: Option<Mirroring>,
     pub(super) outliers: Option<Arc<OutlierRule>>,
     pub(super) transcoder: Option<Arc<Transcoder>>,
@@ -112,6 +113,8 @@ impl Forwarding<'_> {
         if !cluster.is_known() {
             Box::pin(cluster.known(self.route.timeout())).await;
         }
+
+        let group = cluster.narrow(group, &self.options.labels);
         Ok((cluster, group))
     }
 
@@ -331,29 +334,40 @@ impl Forwarding<'_> {
                 codec,
                 service,
                 frame,
+                alternative,
             } => {
                 let (cluster, group) = self.cluster(record, &service).await?;
-                let (sender, outcome) = oneshot::channel();
-                let mut call = Call::unanswered(service.into(), record.began);
-                (call.group, call.timeout) = (group, within);
-                call.hash = self
-                    .route
-                    .hash
-                    .as_ref()
-                    .and_then(|key| key.hash(self.request));
-                (call.extras().outcome, call.extras().outliers) =
-                    (Some(sender), self.options.outliers.clone());
-                call.send(
-                    &self.caller.worker,
-                    codec,
-                    &cluster,
-                    &frame,
-                    self.route.retry.as_ref(),
-                );
-                let frame = outcome.await.unwrap_or_else(|_| {
-                    Err(Failure::new(Cause::Internal, "the call was dropped"))
-                })?;
-                transcoder.response(&frame).inspect_err(count)
+                let send = async |frame: &[u8]| {
+                    let (sender, outcome) = oneshot::channel();
+                    let mut call = Call::unanswered(service.as_str().into(), record.began);
+                    call.group = group;
+                    call.timeout = within;
+                    call.hash = self
+                        .route
+                        .hash
+                        .as_ref()
+                        .and_then(|key| key.hash(self.request));
+                    call.extras().outcome = Some(sender);
+                    call.extras().outliers = self.options.outliers.clone();
+                    call.send(
+                        &self.caller.worker,
+                        codec,
+                        &cluster,
+                        frame,
+                        self.route.retry.as_ref(),
+                    );
+
+                    let dropped = |_| Failure::new(Cause::Internal, "the call was dropped");
+                    transcoder
+                        .response(&outcome.await.map_err(dropped)??)
+                        .inspect_err(count)
+                };
+
+                let response = send(&frame).await?;
+                match alternative {
+                    Some(frame) if response.status == 400 => send(&frame).await,
+                    _ => Ok(response),
+                }
             }
         }
     }

@@ -212,12 +212,21 @@ impl Context<'_> {
             Targets::Weighted { total, parts }
         };
         let retry = section.section("retry_policy").and_then(|retry| {
-            let policy = RetryPolicy {
+            let timeout = retry.duration("retry_timeout");
+            if !retry.flag("retry_on") {
+                // MOSN still limits the only attempt.
+                retry.not_needed(&["num_retries", "status_codes"]);
+                return timeout.map(|_| RetryPolicy {
+                    timeout,
+                    ..RetryPolicy::default()
+                });
+            }
+
+            Some(RetryPolicy {
                 count: retry.number("num_retries").unwrap_or(1),
-                timeout: retry.duration("retry_timeout"),
+                timeout,
                 codes: read_codes(&retry),
-            };
-            retry.flag("retry_on").then_some(policy)
+            })
         });
         let prefix = match &matcher.path {
             Some(PathMatch::Prefix(prefix) | PathMatch::Exact(prefix)) => Some(prefix.clone()),

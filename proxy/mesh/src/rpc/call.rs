@@ -18,7 +18,7 @@ use super::filters;
 use super::{Codec, Head, ReplyTo};
 use crate::access_log::Entry;
 use crate::calls;
-use crate::cluster::{Choice, Cluster, Host, OutlierRule, Permit, Resource, tick};
+use crate::cluster::{Choice, Cluster, Host, Metadata, OutlierRule, Permit, Resource, tick};
 use crate::failure::{Cause, Failure};
 use crate::metrics::{Downstream as Counter, ShardedMetrics, Upstream as UpstreamCounter};
 use crate::route::{HeaderOptions, RetryPolicy};
@@ -178,6 +178,8 @@ pub(crate) struct Call {
 
 #[derive(Default)]
 pub(crate) struct Extras {
+    /// The labels that filters require of the host.
+    pub(super) labels: Metadata,
     pub(crate) outliers: Option<Arc<OutlierRule>>,
     /// The WebAssembly filters that still have to see the response.
     pub(super) streams: Vec<Rc<Stream>>,
@@ -339,6 +341,9 @@ impl Call {
         if let Err(failure) = self.admit(worker, cluster) {
             return self.fail(failure);
         }
+        if let Some(extras) = &self.extras {
+            self.group = cluster.narrow(self.group, &extras.labels);
+        }
         if let Some(policy) = retry.filter(|_| frame.len() <= RETRY_BYTES_MAX) {
             self.again = Some(Box::new(RetryState {
                 frame: frame.into(),
@@ -395,14 +400,15 @@ impl Call {
         worker: &Rc<Worker>,
         codec: &'static dyn Codec,
         cluster: &Arc<Cluster>,
-        code: u16,
+        cause: Cause,
         problem: &str,
     ) -> Option<Self> {
         let Some(mut again) = self.again.take() else {
             return Some(self);
         };
         let in_time = Instant::now() < self.began + self.timeout;
-        if again.attempts_left == 0 || !again.policy.is_failure(code) || !in_time {
+        let is_retried = cause == Cause::Timeout || again.policy.is_failure(cause.code());
+        if again.attempts_left == 0 || !is_retried || !in_time {
             return Some(self);
         }
         again.place = None;

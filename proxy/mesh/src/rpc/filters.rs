@@ -69,6 +69,12 @@ impl Filtered {
                 Verdict::Extend(Extension::Outliers(rule)) => {
                     self.call.extras().outliers = Some(rule)
                 }
+                Verdict::Extend(Extension::Subset(labels, edits)) => {
+                    self.call.extras().labels.extend(labels);
+                    if !edits.is_empty() {
+                        return Some(Verdict::Edit(edits));
+                    }
+                }
                 Verdict::Extend(
                     Extension::BodyLimit(_) | Extension::Gzip(_) | Extension::Transcode(_),
                 ) => {}

@@ -264,7 +264,13 @@ impl Upstream {
         if call.may_be_sent_again() {
             let cluster = self.cluster.borrow().clone();
             let problem = "the host returned an error";
-            match call.send_again(&self.worker, self.codec, &cluster, head.code, problem) {
+            match call.send_again(
+                &self.worker,
+                self.codec,
+                &cluster,
+                Cause::Status(head.code),
+                problem,
+            ) {
                 Some(back) => call = back,
                 None => return,
             }
@@ -278,7 +284,7 @@ impl Upstream {
         let cluster = self.cluster.borrow().clone();
         call.attempt_ended(&self.worker, &cluster, &self.host, cause.code());
         let problem = format!("host {}: {problem}", self.host.address);
-        let call = call.send_again(&self.worker, self.codec, &cluster, cause.code(), &problem);
+        let call = call.send_again(&self.worker, self.codec, &cluster, cause, &problem);
         if let Some(call) = call {
             let text = format!("{}: cluster {}, {problem}", call.service, cluster.name);
             call.fail(Failure::new(cause, text));

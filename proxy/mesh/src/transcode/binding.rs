@@ -2,28 +2,35 @@
 //! (`googleapis/googleapis:google/api/http.proto`).
 
 use prost_reflect::{Kind, MessageDescriptor, MethodDescriptor};
-use regex_lite::Regex;
 use serde_json::{Value as Json, json};
 
-use super::invalid;
+use super::{Template, invalid};
 use crate::failure::Failure;
 
 /// One combination of HTTP method and path at which a gRPC method is reachable.
 #[derive(Debug)]
 pub(super) struct Binding {
     pub(super) method: MethodDescriptor,
-    http_method: String,
-    path: Regex,
-    /// The field that each group of `path` sets.
-    fields: Vec<String>,
+    /// The HTTP method, or `*` for all.
+    pub(super) http_method: String,
+    pub(super) path: Template,
     /// The field that the body sets, or `*` for the whole message.
     body: Option<String>,
 }
 
 impl Binding {
-    /// Returns the bindings in a method's annotation, and `POST /SERVICE/METHOD`. The error is an
-    /// invalid path template.
-    pub(super) fn all_of(method: &MethodDescriptor) -> Result<Vec<Self>, String> {
+    /// Returns the binding `POST /SERVICE/METHOD`.
+    pub(super) fn implicit(method: &MethodDescriptor) -> Option<Self> {
+        Some(Self {
+            method: method.clone(),
+            http_method: "POST".to_owned(),
+            path: Template::parse(&native_path(method))?,
+            body: Some("*".to_owned()),
+        })
+    }
+
+    /// Returns the bindings in a method's annotation. The error is an invalid path template.
+    pub(super) fn annotated(method: &MethodDescriptor) -> Result<Vec<Self>, String> {
         let extension = method
             .parent_pool()
             .get_extension_by_name("google.api.http");
@@ -31,11 +38,9 @@ impl Binding {
             serde_json::to_value(method.options().get_extension(&extension).as_message()).ok()
         });
         let rule = rule.unwrap_or_default();
-        let default = json!({ "post": format!("/{}/{}", method.parent_service().full_name(), method.name()), "body": "*" });
         let rules = [&rule]
             .into_iter()
-            .chain(rule["additionalBindings"].as_array().into_iter().flatten())
-            .chain([&default]);
+            .chain(rule["additionalBindings"].as_array().into_iter().flatten());
         let bindings = rules.filter_map(|rule| {
             let usual = ["get", "put", "post", "delete", "patch"]
                 .into_iter()
@@ -45,11 +50,10 @@ impl Binding {
                     .as_str()
                     .zip(rule["custom"]["path"].as_str())
             })?;
-            let binding = compile(template).map(|(path, fields)| Self {
+            let binding = Template::parse(template).map(|path| Self {
                 method: method.clone(),
                 http_method: verb.to_ascii_uppercase(),
                 path,
-                fields,
                 body: rule["body"].as_str().map(str::to_owned),
             });
             Some(binding.ok_or_else(|| template.to_owned()))
@@ -57,15 +61,11 @@ impl Binding {
         bindings.collect()
     }
 
-    pub(super) fn matches(&self, http_method: &str, path: &str) -> bool {
-        self.http_method == http_method && self.path.is_match(path)
-    }
-
     /// Returns a request message in JSON, from its body, the query and the path.
     pub(super) fn message(
         &self,
         body: Option<Json>,
-        path: &str,
+        variables: &[(&str, String)],
         query: &str,
     ) -> Result<Json, Failure> {
         let (input, mut message) = (self.method.input(), json!({}));
@@ -79,34 +79,37 @@ impl Binding {
         {
             set(&mut message, &input, &name, value.into())?;
         }
-        let groups = self.path.captures(path);
-        for (name, value) in self.fields.iter().zip(
-            groups
-                .iter()
-                .flat_map(|groups| groups.iter().skip(1).flatten()),
-        ) {
+        for (name, value) in variables {
             set(&mut message, &input, name, value.as_str().into())?;
         }
         Ok(message)
     }
 }
 
-/// Converts a template such as `/v1/{name=shelves/*}/books/{id}` to a pattern and its fields.
-fn compile(template: &str) -> Option<(Regex, Vec<String>)> {
-    let segments = |text: &str| {
-        regex_lite::escape(text)
-            .replace(r"\*\*", ".+")
-            .replace(r"\*", "[^/]+")
-    };
-    let mut parts = template.split('{');
-    let (mut pattern, mut fields) = (format!("^{}", segments(parts.next()?)), Vec::new());
-    for part in parts {
-        let (variable, rest) = part.split_once('}')?;
-        let (field, shape) = variable.split_once('=').unwrap_or((variable, "*"));
-        pattern += &format!("({}){}", segments(shape), segments(rest));
-        fields.push(field.to_owned());
+pub(super) fn native_path(method: &MethodDescriptor) -> String {
+    format!("/{}/{}", method.parent_service().full_name(), method.name())
+}
+
+/// Converts the text of a path or query to the JSON form of a field, if that is not the same string.
+fn convert_text(kind: &Kind, text: &str) -> Option<Json> {
+    match (kind, kind.as_message().map(MessageDescriptor::full_name)) {
+        (Kind::Bool, _) | (_, Some("google.protobuf.BoolValue")) => {
+            text.parse::<bool>().ok().map(Json::from)
+        }
+        (Kind::Enum(_), _) => text.parse::<i32>().ok().map(Json::from),
+        (_, Some("google.protobuf.FieldMask")) => Some(to_camel_case(text).into()),
+        _ => None,
     }
-    Some((Regex::new(&(pattern + "$")).ok()?, fields))
+}
+
+fn to_camel_case(text: &str) -> String {
+    let mut words = text.split('_');
+    let mut joined = words.next().unwrap_or_default().to_owned();
+    for mut letters in words.map(str::chars) {
+        joined.extend(letters.next().map(|first| first.to_ascii_uppercase()));
+        joined.extend(letters);
+    }
+    joined
 }
 
 /// Sets the field with a dotted name. An unknown name is ignored, because a query may have
@@ -145,16 +148,9 @@ fn set(
             .entry(field.json_name())
             .or_insert(other.unwrap_or_default());
     }
-    let is_bool = kind == Kind::Bool
-        || kind
-            .as_message()
-            .is_some_and(|message| message.full_name() == "google.protobuf.BoolValue");
-    if let Some(flag) = value
-        .as_str()
-        .filter(|_| is_bool)
-        .and_then(|text| text.parse::<bool>().ok())
-    {
-        value = flag.into();
+
+    if let Some(converted) = value.as_str().and_then(|text| convert_text(&kind, text)) {
+        value = converted;
     }
     match target {
         Json::Array(items) if is_list && !value.is_array() => items.push(value),

@@ -46,6 +46,7 @@ pub(super) fn raw_request(
             .unwrap_or_default()
             .into_owned(),
         frame,
+        alternative: None,
     })
 }
 
@@ -97,6 +98,7 @@ pub(super) fn request(call: &Invocation<'_>) -> Result<Transcoded, Failure> {
         codec: BOLT,
         service,
         frame,
+        alternative: None,
     })
 }
 

@@ -6,24 +6,31 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, BytesMut};
 use hyper::Method;
 use prost::Message as _;
-use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor};
+use prost_reflect::{
+    DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, MethodDescriptor,
+};
 use serde_json::{Value as Json, json};
 
-use super::binding::Binding;
+use super::binding::{Binding, native_path};
+use super::template::split_verb;
 use super::{JSON, MESSAGE_BYTES_MAX, Transcoded, invalid, json_response, parse_json, undecodable};
 use crate::config::{HttpVersion, Section, read_file};
 use crate::failure::{Cause, Failure};
 use crate::headers::Headers;
 use crate::http::{Body, Chunk, Next, RequestHead, Response, Source, grpc};
-use crate::route::path;
+use crate::request::Request;
 
 /// A gRPC message starts with a compression flag and a 32-bit length.
 const PREFIX_BYTES: usize = 5;
 
 #[derive(Debug)]
 pub(crate) struct Gateway {
+    /// The bindings in their order of precedence.
     bindings: Vec<Binding>,
 }
+
+/// A binding with the values of its path's variables.
+type Selected<'a> = (&'a Binding, Vec<(&'a str, String)>);
 
 impl Gateway {
     pub(super) fn read(section: &Section<'_>) -> Option<Self> {
@@ -43,20 +50,81 @@ impl Gateway {
         {
             section.error("services", format!("{file} has no service {name:?}"));
         }
+
+        // An implicit path bypasses the access rules that were written for the annotated one.
+        let implicit_paths = section.text("implicit_paths").unwrap_or("unannotated");
+        if !["none", "unannotated", "all"].contains(&implicit_paths) {
+            section.error("implicit_paths", "expected none, unannotated or all");
+        }
+
         let mut bindings = Vec::new();
         for service in pool
             .services()
             .filter(|service| names.is_empty() || names.contains(&service.full_name()))
         {
             for method in service.methods() {
-                bindings.extend(
-                    Binding::all_of(&method)
-                        .map_err(|template| fail(format!("invalid path template {template:?}")))
-                        .ok()?,
-                );
+                let annotated = Binding::annotated(&method)
+                    .map_err(|template| fail(format!("invalid path template {template:?}")))
+                    .ok()?;
+                if implicit_paths == "all"
+                    || implicit_paths == "unannotated" && annotated.is_empty()
+                {
+                    bindings.extend(Binding::implicit(&method));
+                }
+                bindings.extend(annotated);
             }
         }
+
+        bindings.sort_by_key(|binding| binding.http_method == "*");
+        bindings.sort_by(|one, other| one.path.precedence(&other.path));
         Some(Self { bindings })
+    }
+
+    fn select(&self, http_method: &str, path: &str) -> Option<Selected<'_>> {
+        // A colon is part of a variable unless some template has the word after it as its verb.
+        let is_verb = |verb: &str| {
+            self.bindings
+                .iter()
+                .any(|binding| binding.path.verb == verb)
+        };
+        let (path, verb) = split_verb(path)
+            .filter(|(_, verb)| is_verb(verb))
+            .unwrap_or((path.trim_end_matches('/'), ""));
+        let parts: Vec<_> = path.split('/').skip(1).collect();
+
+        self.bindings
+            .iter()
+            .filter(|binding| {
+                binding.path.verb == verb && [http_method, "*"].contains(&&*binding.http_method)
+            })
+            .find_map(|binding| Some((binding, binding.path.capture(&parts)?)))
+    }
+
+    /// Rejects a call at `/SERVICE/METHOD` that needs no token there, but would at an annotated path.
+    /// This includes native gRPC calls.
+    pub(super) fn check_native_path(&self, request: &dyn Request) -> Result<(), Failure> {
+        let path = request.path().unwrap_or_default();
+        let listener = request.listener();
+        let Some((service, name)) = path.trim_matches('/').split_once('/') else {
+            return Ok(());
+        };
+
+        // Dubbo ignores the case of a method's first letter.
+        let is_called = |method: &MethodDescriptor| {
+            method.name().eq_ignore_ascii_case(name)
+                && method.parent_service().full_name() == service
+        };
+        let mut bindings = self
+            .bindings
+            .iter()
+            .filter(|binding| is_called(&binding.method));
+        if bindings.any(|binding| listener.guards(&binding.path.example()))
+            && !listener.guards(path)
+        {
+            let problem = "the method needs a token at its annotated path, but no rule of jwt_authn requires one at this path";
+            return Err(Failure::new(Cause::Denied, problem).within(request.target()));
+        }
+        Ok(())
     }
 
     pub(super) fn request(
@@ -65,21 +133,17 @@ impl Gateway {
         body: &[u8],
         timeout_ms: i32,
     ) -> Result<Transcoded, Failure> {
-        let (raw, query) = original
+        let (path, query) = original
             .target
             .split_once('?')
             .unwrap_or((&original.target, ""));
-        let path = path::normalize(raw);
-        let binding = self
-            .bindings
-            .iter()
-            .find(|binding| binding.matches(original.method.as_str(), &path));
-        let binding = binding.ok_or_else(|| {
-            Failure::new(
-                Cause::NoRoute,
-                format!("no method is bound to {} {path}", original.method),
-            )
-        })?;
+        let (binding, variables) =
+            self.select(original.method.as_str(), path).ok_or_else(|| {
+                Failure::new(
+                    Cause::NoRoute,
+                    format!("no method is bound to {} {path}", original.method),
+                )
+            })?;
         let method = binding.method.clone();
         let bodies = match parse_json(body, |text| serde_json::from_slice(text))? {
             Some(Json::Array(messages)) if method.is_client_streaming() => {
@@ -87,12 +151,17 @@ impl Gateway {
             }
             body => vec![body],
         };
+
+        let options = DeserializeOptions::new().deny_unknown_fields(false);
         let mut message = Vec::new();
         for body in bodies {
-            let encoded =
-                DynamicMessage::deserialize(method.input(), binding.message(body, &path, query)?)
-                    .map_err(invalid)?
-                    .encode_to_vec();
+            let encoded = DynamicMessage::deserialize_with_options(
+                method.input(),
+                binding.message(body, &variables, query)?,
+                &options,
+            )
+            .map_err(invalid)?
+            .encode_to_vec();
             message.extend([&[0][..], &(encoded.len() as u32).to_be_bytes(), &encoded].concat());
             if message.len() > MESSAGE_BYTES_MAX {
                 return Err(Failure::new(
@@ -101,11 +170,7 @@ impl Gateway {
                 ));
             }
         }
-        let mut head = RequestHead::new(
-            Method::POST,
-            format!("/{}/{}", method.parent_service().full_name(), method.name()),
-            HttpVersion::Two,
-        );
+        let mut head = RequestHead::new(Method::POST, native_path(&method), HttpVersion::Two);
         head.headers = metadata(&original.headers);
         head.headers.push("content-type", "application/grpc");
         head.headers.set("te", "trailers");

@@ -6,13 +6,13 @@ use std::path::Path;
 
 use diwan_generic::{parse_method, read_types};
 use diwan_hessian::{Throwable, Value};
-use diwan_java::{Types, from_value, parse_exact_json, to_value};
-use hyper::Method;
-use serde_json::{Value as Json, json};
+use diwan_java::{Types, from_value, parse_exact_json, to_plain_json, to_value, with_doubles};
+use serde_json::{Map, Value as Json, json};
 
-use super::{Transcoded, bolt, dubbo, invalid, json_response, parse_json};
+use super::query::query_arguments;
+use super::{JSON, Transcoded, bolt, dubbo, invalid, json_response, parse_json};
 use crate::config::Section;
-use crate::failure::{Cause, Failure};
+use crate::failure::{Cause, Failure, LocalResponse};
 use crate::http::{RequestHead, Response};
 use crate::route::path;
 
@@ -30,6 +30,8 @@ pub(crate) struct Gateway {
     methods: HashMap<String, JavaMethod>,
     /// Names of the request headers that become attachments.
     forwarded: Vec<String>,
+    /// Whether results are written without markers such as `$class`.
+    is_plain: bool,
 }
 
 pub(super) struct JavaMethod {
@@ -39,6 +41,7 @@ pub(super) struct JavaMethod {
     pub(super) group: Option<String>,
     parameter_types: Vec<String>,
     parameter_names: Vec<String>,
+    http_methods: Vec<String>,
 }
 
 /// A call with its converted arguments.
@@ -98,6 +101,7 @@ impl Gateway {
             protocol,
             types,
             methods,
+            is_plain: section.flag("plain_json"),
             forwarded: forwarded.map(str::to_owned).collect(),
         })
     }
@@ -108,17 +112,43 @@ impl Gateway {
         body: &[u8],
         timeout_ms: i32,
     ) -> Result<Transcoded, Failure> {
-        let path = path::normalize(head.target.split('?').next().unwrap_or_default());
+        let (path, query) = head.target.split_once('?').unwrap_or((&head.target, ""));
+        let path = path::normalize(path);
         let method = self.methods.get(&*path).ok_or_else(|| {
             Failure::new(Cause::NoRoute, format!("no method has the path {path}"))
         })?;
-        if head.method != Method::POST {
-            return Err(Failure::new(
-                Cause::Status(405),
-                "methods are called with POST",
-            ));
+        method.check_http_method(head.method.as_str())?;
+
+        let from_query = query_arguments(query, |name| method.class_of(name), &self.types)?;
+        let arguments = method.arguments(parse_json(body, parse_exact_json)?, from_query)?;
+        let mut call = self.encode(method, &arguments, head, timeout_ms)?;
+
+        // A field whose type is unknown may be a `double`, which does not accept the decimal 19.90.
+        let relax = |json: &Json| {
+            if is_exact_number(json) {
+                json.clone()
+            } else {
+                with_doubles(json)
+            }
+        };
+        let relaxed: Vec<_> = arguments.iter().map(relax).collect();
+        if relaxed != arguments
+            && let Transcoded::Call { alternative, .. } = &mut call
+            && let Ok(Transcoded::Call { frame, .. }) =
+                self.encode(method, &relaxed, head, timeout_ms)
+        {
+            *alternative = Some(frame);
         }
-        let arguments = method.arguments(parse_json(body, parse_exact_json)?)?;
+        Ok(call)
+    }
+
+    fn encode(
+        &self,
+        method: &JavaMethod,
+        arguments: &[Json],
+        head: &RequestHead,
+        timeout_ms: i32,
+    ) -> Result<Transcoded, Failure> {
         let arguments = arguments
             .iter()
             .zip(&method.parameter_types)
@@ -200,6 +230,9 @@ impl Gateway {
             Protocol::Dubbo => dubbo::response(frame)?,
         };
         Ok(match returned {
+            Returned::Value(value) if self.is_plain => {
+                Response::new(200, JSON, to_plain_json(&from_value(&value)))
+            }
             Returned::Value(value) => json_response(200, &from_value(&value)),
             Returned::Exception(thrown) => json_response(
                 500,
@@ -292,8 +325,19 @@ impl JavaMethod {
         } else {
             service.to_owned()
         };
+
+        // A link can make a browser send a GET request, so a method must opt in to it.
+        let mut http_methods = section.strings("http_methods");
+        if http_methods.is_empty() {
+            http_methods.push("POST");
+        }
+
         Some(Self {
             service,
+            http_methods: http_methods
+                .into_iter()
+                .map(str::to_ascii_uppercase)
+                .collect(),
             name: name.to_owned(),
             version: of_dubbo("version"),
             group: of_dubbo("group"),
@@ -302,9 +346,38 @@ impl JavaMethod {
         })
     }
 
-    /// Splits a body into the arguments.
-    fn arguments(&self, body: Option<Json>) -> Result<Vec<Json>, Failure> {
+    fn check_http_method(&self, method: &str) -> Result<(), Failure> {
+        if self.http_methods.iter().any(|allowed| allowed == method) {
+            return Ok(());
+        }
+
+        let allowed = self.http_methods.join(", ");
+        let mut response = LocalResponse::default();
+        response.headers.push("allow", &allowed);
+        Err(Failure::local(
+            405,
+            format!("the method's http_methods allow only {allowed}"),
+            response,
+        ))
+    }
+
+    fn class_of(&self, parameter: &str) -> Option<&str> {
+        let index = self
+            .parameter_names
+            .iter()
+            .position(|name| name == parameter)?;
+        self.parameter_types.get(index).map(String::as_str)
+    }
+
+    /// Splits a body into the arguments. The query supplies the named ones that the body lacks.
+    fn arguments(
+        &self,
+        body: Option<Json>,
+        mut query: Map<String, Json>,
+    ) -> Result<Vec<Json>, Failure> {
         let count = self.parameter_types.len();
+        let body = body.or_else(|| (!self.parameter_names.is_empty()).then(|| json!({})));
+
         let arguments = match body {
             None => Vec::new(),
             Some(Json::Array(arguments)) => arguments,
@@ -313,7 +386,12 @@ impl JavaMethod {
                 let arguments = self
                     .parameter_names
                     .iter()
-                    .map(|name| named.remove(name).unwrap_or_default())
+                    .map(|name| {
+                        named
+                            .remove(name)
+                            .or(query.remove(name))
+                            .unwrap_or_default()
+                    })
                     .collect();
                 match named.keys().next() {
                     Some(other) => return Err(invalid(format!("unknown parameter {other:?}"))),

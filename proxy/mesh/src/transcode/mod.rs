@@ -6,6 +6,8 @@ mod bolt;
 mod dubbo;
 mod grpc;
 mod java;
+mod query;
+mod template;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +18,9 @@ use serde_json::{Value as Json, json};
 
 pub(crate) use self::grpc::response as grpc_response;
 use self::java::Protocol;
+pub(crate) use self::template::Template;
 use crate::config::{HttpVersion, Section};
-use crate::failure::{Cause, Failure, LocalResponse};
+use crate::failure::{Cause, Failure};
 use crate::filter::{Extension, Filter, Phase, Verdict};
 use crate::http::{self, Body, RequestHead, Response};
 use crate::request::Request;
@@ -51,6 +54,8 @@ pub(crate) enum Transcoded {
         codec: &'static dyn Codec,
         service: String,
         frame: Vec<u8>,
+        /// The frame to send if the server cannot decode the first, and so has not executed it.
+        alternative: Option<Vec<u8>>,
     },
     Grpc {
         head: RequestHead,
@@ -114,6 +119,14 @@ impl Filter for Rules {
     }
 
     fn check(&self, request: &dyn Request, _: Option<&Route>) -> Verdict {
+        for (_, transcoder) in &self.0 {
+            if let Transcoder::Grpc(gateway) = &**transcoder
+                && let Err(failure) = gateway.check_native_path(request)
+            {
+                return Verdict::Refuse(transcoder.failure(failure));
+            }
+        }
+
         let holds = |(name, value): &Header| request.header(name).is_some_and(|own| own == *value);
         let found = self
             .0
@@ -191,18 +204,12 @@ impl Transcoder {
 
     /// Gives a failure a JSON body if the caller expects JSON.
     pub(crate) fn failure(&self, mut failure: Failure) -> Failure {
-        if matches!(self, Self::Java(_) | Self::Grpc(_)) && failure.response.is_none() {
-            let mut headers: crate::headers::Headers =
-                [("content-type", JSON)].into_iter().collect();
-            if failure.cause == Cause::Status(405) {
-                headers.push("allow", "POST");
+        if matches!(self, Self::Java(_) | Self::Grpc(_)) {
+            let response = failure.response.get_or_insert_default();
+            if response.body.is_empty() {
+                response.headers.set("content-type", JSON);
+                response.body = json!({ "message": failure.text }).to_string().into();
             }
-            let body = json!({ "message": failure.text }).to_string().into();
-            failure.response = Some(Box::new(LocalResponse {
-                headers,
-                body,
-                grpc_status: None,
-            }));
         }
         failure
     }

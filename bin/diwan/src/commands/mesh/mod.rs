@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_mesh::{Diagnostic, RouteQuery, check, why};
+use diwan_mesh::{Diagnostic, RouteQuery, check_with_notes, why};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
@@ -55,8 +55,9 @@ impl super::Run for Mesh {
 fn run(arguments: &Mesh) -> crate::Result<ExitCode> {
     match (&arguments.action, &arguments.config) {
         (Some(Action::Check { file }), _) => {
-            let (problems, code) = match check(&file.to_string_lossy()) {
-                Ok(problems) => {
+            let (problems, code) = match check_with_notes(&file.to_string_lossy()) {
+                Ok((problems, notes)) => {
+                    notes.iter().for_each(|note| eprintln!("note: {note}"));
                     let code = u8::from(!problems.is_empty());
                     (problems, code)
                 }

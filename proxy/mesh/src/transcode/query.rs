@@ -1,0 +1,65 @@
+//! Takes the arguments of a Java method from a query string.
+
+use diwan_java::Types;
+use serde_json::{Map, Value as Json, json};
+
+use super::invalid;
+use crate::failure::Failure;
+
+/// Maximum number of parts in a name such as `filter.page.size`.
+const DEPTH_MAX: usize = 16;
+
+/// Returns the arguments by name, as strings. A name that starts with no parameter's is ignored,
+/// because it may be meant for a filter.
+pub(super) fn query_arguments<'t>(
+    query: &str,
+    class_of_parameter: impl Fn(&str) -> Option<&'t str>,
+    types: &'t Types,
+) -> Result<Map<String, Json>, Failure> {
+    let mut arguments = Map::new();
+
+    for (name, value) in form_urlencoded::parse(query.as_bytes()) {
+        let mut parts = name.splitn(DEPTH_MAX, '.');
+        let parameter = parts.next().unwrap_or_default();
+        let Some(mut class) = class_of_parameter(parameter) else {
+            continue;
+        };
+        if value.contains(char::REPLACEMENT_CHARACTER) {
+            return Err(invalid(format!("the query parameter {name} is not UTF-8")));
+        }
+
+        let repeated = || invalid(format!("the query sets {name} more than once"));
+        let mut target = arguments.entry(parameter).or_insert(Json::Null);
+        for field in parts {
+            if target.is_null() {
+                *target = json!({});
+            }
+            target = target
+                .as_object_mut()
+                .ok_or_else(repeated)?
+                .entry(field)
+                .or_insert(Json::Null);
+            class = types.field(class, field).unwrap_or_default();
+        }
+
+        match target {
+            Json::Null if is_collection(class) => *target = json!([value]),
+            Json::Null => *target = value.into(),
+            Json::Array(items) => items.push(value.into()),
+            _ => return Err(repeated()),
+        }
+    }
+    Ok(arguments)
+}
+
+fn is_collection(class: &str) -> bool {
+    let class = class.split('<').next().unwrap_or_default();
+    let is_array =
+        (class.starts_with('[') || class.ends_with("[]")) && !["[B", "byte[]"].contains(&class);
+
+    is_array
+        || class.starts_with("java.util.")
+            && ["List", "Set", "Collection"]
+                .iter()
+                .any(|kind| class.ends_with(kind))
+}
