@@ -19,7 +19,7 @@ SERVICES = ["gateway", "order", "stock", "account"]
 GATEWAY = "http://127.0.0.1:18080"
 DATABASE_PORT = 13306
 # The ports of the node, MariaDB and the services that another process is most likely to use.
-PORTS = [8080, 8091, 8719, 8790, 8848, 9411, 9603, 9876, DATABASE_PORT, 12200, 18080, 18081, 18082, 18083, 19999, 20880]
+PORTS = [8080, 8091, 8719, 8790, 8848, 9411, 9603, 9876, DATABASE_PORT, 12200, 18080, 18081, 18082, 18083, 18084, 19999, 20880]
 # These options shorten the start of a JVM at the cost of its peak speed.
 JAVA_OPTIONS = ["-Xmx400m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
 TIMEOUT_S = 300
@@ -69,7 +69,7 @@ def execute(*command: object, stdin: str = "") -> str:
 
 
 class Shop:
-    """One Diwan node, MariaDB and four JVMs. Each process has a subdirectory of `work` for its data and logs."""
+    """One Diwan node, its proxy, MariaDB and four JVMs. Each process has a subdirectory of `work` for its data and logs."""
 
     def __init__(self, diwan: str, work: Path) -> None:
         self.binary, self.work = diwan, work
@@ -93,6 +93,7 @@ class Shop:
             self.diwan("config", "put", f"{file.parent.name}/{file.name}", file)
         self.diwan("mq", "topic", "put", "order-placed", "--queues", 4)
         self.diwan("job", "add", "restock", "--app", "stock", "--handler", "restock", "--params", 100, "--cron", "0 0 4 1 1 ?")
+        self.spawn("mesh", [self.binary, "mesh", "--node", "127.0.0.1", "--group", "shop", "--name", "entry"])
         for name in SERVICES:
             self.start_service(name)
         self.wait_until_open()

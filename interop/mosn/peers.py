@@ -49,6 +49,13 @@ class Proxy:
             return next(int(line.split()[1]) for line in status if line.startswith("RssAnon")) / 1024
 
 
+def token_filter(*private, public=()):
+    """Returns a `jwt_authn` filter that requires a token for the `private` matches, except for the `public` ones."""
+    provider = {"local_jwks": {"inline_string": json.dumps({"keys": [{"kty": "oct", "k": "c2VjcmV0" * 6}]})}}
+    rules = [{"match": match} for match in public] + [{"match": match, "requires": {"provider_name": "p"}} for match in private]
+    return {"type": "jwt_authn", "config": {"providers": {"p": provider}, "rules": rules}}
+
+
 def request(port, method, target, body=None, headers=None):
     """Returns the status, the headers and the body of a response."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)

@@ -78,6 +78,8 @@ def bolt_serve(sock, up):
             sock.sendall(struct.pack(">BBHBIBHHHI", 1, 0, 0, 1, number, 1, 0, 0, 0, 0))
             continue
         up.seen(fields)
+        if up.close == "before":
+            return
         if kind == 2 or up.silent:
             continue
         name, header = b"com.alipay.sofa.rpc.core.response.SofaResponse", bolt_map({"from": up.name})
@@ -174,14 +176,22 @@ def http1_serve(sock, up):
         if not line:
             return
         fields = {}
-        while (row := file.readline().decode().strip()):
+        while (row := file.readline().decode(errors="replace").strip()):
             key, value = row.split(":", 1)
             fields[key.lower()] = value.strip()
         file.read(int(fields.get("content-length", 0)))
         up.seen({"method": line[0], "path": line[1], **fields})
         time.sleep(up.delay)
+        if up.close == "before":
+            return
+
+        status, extra = up.status or 200, "Connection: close\r\n" if up.close else ""
+        if line[1] == "/moved":
+            status, extra = 301, extra + "Location: /ready\r\n"
         body = up.name.encode()
-        sock.sendall(f"HTTP/1.1 {up.status or 200} X\r\nContent-Length: {len(body)}\r\nx-from: {up.name}\r\n\r\n".encode() + body)
+        sock.sendall(f"HTTP/1.1 {status} X\r\nContent-Length: {len(body)}\r\nx-from: {up.name}\r\n{extra}\r\n".encode() + body)
+        if up.close:
+            return
 
 
 def http_call(url, words, tls):
@@ -246,10 +256,10 @@ SERVE = {"bolt": bolt_serve, "dubbo": dubbo_serve, "http1": http1_serve, "http2"
 class Upstream:
     """A server that answers with its name and remembers what it saw last."""
 
-    def __init__(self, name, wire, port, delay="0", status="0", silent=None, tls=None):
+    def __init__(self, name, wire, port, delay="0", status="0", silent=None, tls=None, close=None):
         self.name, self.delay, self.status, self.silent = name, int(delay) / 1000, int(status), silent
         self.last, self.count, self.beats, self.links = {}, 0, 0, []
-        self.tls = None
+        self.tls, self.close = None, close
         if tls:
             self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             self.tls.load_cert_chain("certs/cert.pem", "certs/key.pem")

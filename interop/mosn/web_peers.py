@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
 """Tests the proxy with stock WebSocket peers, tokens from PyJWT, and a gRPC server behind the transcoder."""
-import importlib
 import json
 import os
 import signal
@@ -11,20 +10,16 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import grpc
-import grpc_tools
 import jwt
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
-from google.api import annotations_pb2
-from grpc_tools import protoc
 from peers import WORK, Proxy, expect, finish, request
+from protos import compile_proto
 from websockets.exceptions import ConnectionClosed
 from websockets.sync.client import connect
 from websockets.sync.server import serve
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "testkit/python"))
 from testkit import eventually
-
-HERE = os.path.dirname(os.path.abspath(__file__))
 
 
 def websockets():
@@ -66,12 +61,7 @@ def tokens():
 
 
 def transcoder():
-    google = os.path.dirname(os.path.dirname(os.path.dirname(annotations_pb2.__file__)))
-    includes = [f"-I{path}" for path in (HERE, google, f"{os.path.dirname(grpc_tools.__file__)}/_proto")]
-    outputs = [f"--python_out={WORK.name}", f"--grpc_python_out={WORK.name}", "--include_imports", f"--descriptor_set_out={WORK.name}/shop.pb"]
-    assert protoc.main(["protoc", *includes, *outputs, "shop.proto"]) == 0
-    sys.path.insert(0, WORK.name)
-    messages, services = importlib.import_module("shop_pb2"), importlib.import_module("shop_pb2_grpc")
+    messages, services = compile_proto("shop")
 
     class Shop(services.ShopServicer):
         def Get(self, order, context):
@@ -94,7 +84,8 @@ def transcoder():
     services.add_ShopServicer_to_server(Shop(), server)
     port = server.add_insecure_port("127.0.0.1:0")
     server.start()
-    proxy = Proxy({"app": port}, [{"type": "transcoder", "config": {"type": "json2grpc", "descriptor_set": f"{WORK.name}/shop.pb"}}])
+    config = {"type": "json2grpc", "descriptor_set": f"{WORK.name}/shop.pb", "implicit_paths": "all"}
+    proxy = Proxy({"app": port}, [{"type": "transcoder", "config": config}])
 
     def call(method, target, body=None):
         status, _, text = request(proxy.port, method, target, body and json.dumps(body), {"x-user": "ann"})
@@ -114,7 +105,7 @@ def transcoder():
         ("a client stream", ("POST", "/shop.Shop/Sum", [{"orderId": 1}, {"orderId": 2}]), (200, {"orderId": "3"})),
     ]:
         expect(f"json2grpc: {name}", call(*arguments), expected)
-    misfits = [call("GET", "/v1/orders/x"), call("POST", "/shop.Shop/Get", {"nope": 1}), call("POST", "/v1/orders/1:update", [1]), call("GET", "/x")]
+    misfits = [call("GET", "/v1/orders/x"), call("POST", "/shop.Shop/Get", {"paid": 1}), call("POST", "/v1/orders/1:update", [1]), call("GET", "/x")]
     expect("json2grpc: requests that do not fit", [status for status, _ in misfits], [400, 400, 400, 404])
     expect("json2grpc: their counter", proxy.metric("downstream_transcode_failed"), 4)
     with grpc.insecure_channel(f"127.0.0.1:{proxy.port}", [("grpc.enable_http_proxy", 0)]) as channel:

@@ -127,7 +127,7 @@ def check_job(shop: Shop) -> None:
 
 def check_disabling(shop: Shop) -> None:
     edit("stock", enabled="false")
-    shop.wait_for_status("stock/tea", 503)
+    shop.wait_for_status("stock/tea", 502)
     expect("the list with a disabled instance", instances("stock"), [])
     edit("stock", enabled="true")
     shop.wait_for_status("stock/tea", 200)
@@ -174,7 +174,7 @@ def check(shop: Shop) -> None:
         stock = shop.processes.pop("stock")
         stock.terminate()
         try:
-            shop.wait_for_status("stock/tea", 503)
+            shop.wait_for_status("stock/tea", 502)
             shop.wait("the service has stopped", lambda: stock.poll() is not None)
         finally:
             stock.kill()
@@ -201,7 +201,7 @@ def main() -> None:
         try:
             check(shop)
         except ShopError as error:
-            for name in ["diwan", *SERVICES]:
+            for name in ["diwan", "mesh", *SERVICES]:
                 lines = (work / name / "output.log").read_text(errors="replace").splitlines() if (work / name).exists() else []
                 for line in [line for line in lines if " WARN " in line or " ERROR " in line][-5:]:
                     print(f"{name}: {line[:400]}")

@@ -101,8 +101,11 @@ impl Connection {
     /// `pushed`, and acknowledges it. Returns the reason why the stream has ended.
     pub(crate) async fn receive(&self, mut pushed: impl FnMut(&str, Json)) -> NacosError {
         // Nacos accepts instances only from connections of this module, and configuration from all.
-        let labels =
-            json!({"source": "sdk", "module": "naming", "AppName": self.options.application});
+        let mut labels = json!(self.options.labels);
+        labels["source"] = "sdk".into();
+        labels["module"] = "naming".into();
+        labels["AppName"] = self.options.application.clone().into();
+
         let version = concat!("Diwan-Rust-Client:v", env!("CARGO_PKG_VERSION"));
         let setup =
             json!({"clientVersion": version, "tenant": self.options.namespace, "labels": labels});

@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -21,6 +22,8 @@ pub struct NacosOptions {
     pub login: Option<(String, String)>,
     /// Name of this application, which the server shows for the connection.
     pub application: String,
+    /// Labels of the connection, by which a gray release can select this client.
+    pub labels: BTreeMap<String, String>,
     /// Maximum time for a request, including the wait for a connection. The default is 5 s.
     pub timeout: Duration,
 }
@@ -69,6 +72,7 @@ impl FromStr for NacosOptions {
             namespace: namespace.to_owned(),
             login: None,
             application: String::new(),
+            labels: BTreeMap::new(),
             timeout: Duration::from_secs(5),
         })
     }

@@ -14,6 +14,7 @@ export const m = defineMessages({
   messages: ["Messages", "消息查询"],
   traffic: ["Live traffic", "实时监控"],
   rules: ["Rules", "规则管理"],
+  proxies: ["Proxies", "网络代理"],
   transactions: ["Transactions", "全局事务"],
   sagas: ["Sagas", "Saga 状态机"],
   traces: ["Traces", "链路查询"],

@@ -25,6 +25,7 @@ const configs = () => import("../pages/configs/Configs.svelte");
 const jobs = () => import("../pages/jobs/Jobs.svelte");
 const messages = () => import("../pages/messages/Messages.svelte");
 const traffic = () => import("../pages/traffic/Traffic.svelte");
+const proxies = () => import("../pages/proxies/Proxies.svelte");
 const transactions = () => import("../pages/transactions/Transactions.svelte");
 const sagas = () => import("../pages/sagas/Sagas.svelte");
 const traces = () => import("../pages/traces/Traces.svelte");
@@ -64,6 +65,7 @@ export const GROUPS: { label?: Label; entries: Entry[] }[] = [
     entries: [
       { path: "traffic", label: "traffic", icon: "pulse", key: "l", load: traffic },
       { path: "rules", label: "rules", icon: "shield", load: traffic },
+      { path: "proxies", label: "proxies", icon: "send", load: proxies },
     ],
   },
   {
@@ -96,6 +98,7 @@ export const ENTRIES = GROUPS.flatMap((group) => group.entries);
 
 const NODE_ROLES = new Map<Entry["load"], NodeRole>([
   [services, "registry"],
+  [proxies, "registry"],
   [configs, "config"],
   [jobs, "job"],
   [messages, "mq"],

@@ -53,7 +53,8 @@ export async function startNode({ args = [], config = "", login = false } = {}) 
   writeFileSync(file("diwan.toml"), config);
   const child = spawn(DIWAN, ["server", "--host", host, "--data", file("data"), "--config", file("diwan.toml"), ...args]);
   const exited = once(child, "exit");
-  const kill = () => child.kill("SIGKILL");
+  const children = [child];
+  const kill = () => children.forEach((one) => one.kill("SIGKILL"));
   process.on("exit", kill);
   let log = "";
   for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (log += text));
@@ -73,6 +74,8 @@ export async function startNode({ args = [], config = "", login = false } = {}) 
     call: (port, method, path, body, headers) => request(method, `http://${host}:${port}${path}`, body, headers),
     /** Runs a command that the console shows, and returns its output. */
     shell: async (command) => (await run("bash", ["-c", `diwan() { "$0" "$@"; }; ${command}`, DIWAN], { cwd: directory })).stdout,
+    /** Runs another command of the binary until the node stops. */
+    spawn: (...words) => children.push(spawn(DIWAN, words, { cwd: directory, stdio: "ignore" })),
     async stop() {
       kill();
       await exited;

@@ -33,7 +33,7 @@ const CLUSTER: [&str; 7] = [
 /// Routes that a viewer who is restricted to namespaces may read.
 ///
 /// These routes either return no application data, or their handlers authorise each resource name.
-const NAMESPACED: [&str; 19] = [
+const NAMESPACED: [&str; 20] = [
     "/",
     "/cluster",
     "/config/v1/items",
@@ -48,6 +48,7 @@ const NAMESPACED: [&str; 19] = [
     "/registry/v1/catalog",
     "/registry/v1/endpoints",
     "/registry/v1/instances",
+    "/registry/v1/proxies",
     "/registry/v1/push-history",
     "/registry/v1/services",
     "/registry/v1/subscribers",

@@ -4,7 +4,8 @@
 //! Start reading at [`Mesh`], the running proxy. `config` parses the configuration. A request
 //! passes through `route` (selects a cluster), `filter` (admits or rejects it) and `cluster`
 //! (selects a host), and is then forwarded by `rpc`, `http` or `tcp`. `wasm` runs WebAssembly
-//! filters, and `transcode` converts HTTP requests to RPC calls.
+//! filters, and `transcode` converts HTTP requests to RPC calls. A [`Manager`] takes the
+//! configuration from a node.
 //!
 //! # Design
 //!
@@ -37,11 +38,13 @@ pub mod fuzz;
 mod headers;
 mod http;
 mod listen;
+mod managed;
 mod mesh;
 mod metrics;
 mod request;
 mod route;
 mod rpc;
+mod saved;
 mod span;
 mod tcp;
 mod timers;
@@ -53,6 +56,8 @@ mod why;
 mod worker;
 mod zipkin;
 
-pub use config::Diagnostic;
+pub use cluster::read_password;
+pub use config::{Diagnostic, Origin};
+pub use managed::Manager;
 pub use mesh::{Applications, LogLevel, Mesh, check, check_with_notes};
 pub use why::{RouteQuery, why};

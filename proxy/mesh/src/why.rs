@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use tokio::time::Instant;
 
 use crate::Diagnostic;
-use crate::config::{Http, Listener, Mode, load};
+use crate::config::{Http, Listener, Mode, Origin, load};
 use crate::request::{HttpParts, Request};
 use crate::route::{
     Action, HeaderMatch, Mismatch, PathMatch, Pattern, Route, Router, Target, path,
@@ -136,8 +136,8 @@ impl Request for Hypothetical<'_> {
 /// # Errors
 ///
 /// Returns all diagnostics if the configuration is invalid.
-pub fn why(file: &str, question: &RouteQuery) -> Result<String, Vec<Diagnostic>> {
-    let (snapshot, _) = load(file, None)?;
+pub fn why(file: impl Into<Origin>, question: &RouteQuery) -> Result<String, Vec<Diagnostic>> {
+    let (snapshot, _) = load(&file.into(), None)?;
     let mut text = String::new();
     for listener in snapshot.listeners.values() {
         if !question.is_accepted_by(listener) {

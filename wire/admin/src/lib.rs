@@ -24,6 +24,7 @@ pub mod observe;
 mod openapi;
 pub mod overview;
 mod paging;
+pub mod proxies;
 pub mod quota;
 pub mod registry;
 pub mod saga;

@@ -310,6 +310,54 @@ async fn http_routes_accept_exactly_the_listed_callers() {
 }
 
 #[tokio::test]
+async fn another_spelling_or_a_forwarded_address_does_not_replace_a_login() {
+    let fixture = Fixture::start().await;
+    let forwarded: Headers = ["x-forwarded-for", "x-real-ip"]
+        .map(|name| (name, "127.0.0.1".to_owned()))
+        .into();
+
+    for (port, public, private) in [
+        ("console.listen", "/login", "/config/v1/users"),
+        (
+            "config.nacos",
+            "/nacos/serverlist",
+            "/nacos/v1/ns/service/list",
+        ),
+        (
+            "config.nacos",
+            "/nacos/v1/auth/login",
+            "/nacos/v1/auth/users",
+        ),
+        ("job.listen", "/login", "/jobinfo/pageList"),
+    ] {
+        let client = fixture.node.connect(port).await;
+        let climb = |step: &str| step.repeat(public.matches('/').count());
+
+        for path in [
+            private.to_owned(),
+            private.to_uppercase(),
+            private.replace('/', "//"),
+            private.replace('s', "%73"),
+            format!("{private}/"),
+            format!("{private};{public}"),
+            format!("{private}/../../../../..{public}/x"),
+            format!("{public}{}{private}", climb("/..")),
+            format!("{public}{}{private}", climb("/..;")),
+            format!("{public}{}{private}", climb("%2f%2e%2e")),
+        ] {
+            let response = client
+                .send(&format!("GET {path}?pageNo=1&pageSize=9"), &forwarded, "")
+                .await;
+            assert!(
+                matches!(response.status, 302 | 303 | 401 | 403 | 404),
+                "{port} {path}: {}",
+                response.status
+            );
+        }
+    }
+}
+
+#[tokio::test]
 async fn the_routes_of_xxl_job_need_a_login() {
     let fixture = Fixture::start().await;
     let client = fixture.node.connect("job.listen").await;

@@ -81,7 +81,7 @@ async fn admin(mesh: &Arc<Inner>, request: Request) -> (u16, String) {
     let page = uri.path().strip_prefix("/api/v1/").unwrap_or(uri.path());
     let is_post = request.method == Method::POST;
     match page {
-        "reload" if is_post => match mesh.reload() {
+        "reload" if is_post => match mesh.reload(None) {
             Ok(problems) => (200, lines(&problems) + "configuration reloaded\n"),
             Err(problems) => (
                 400,

@@ -1,20 +1,18 @@
 //! Dynamic host discovery through periodic DNS resolution or a service registry.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use diwan_net::Address;
-use diwan_rpc::client::{Discovery as _, Provider};
-use diwan_rpc::registry::{RegistryClient, RegistryOptions, Servers};
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::health::check_health;
-use super::{Cluster, Found, Members};
+use super::service::Service;
+use super::subscription::{ListedHost, ServiceName};
+use super::{Cluster, Found, Members, Registry};
 use crate::metrics::ShardedMetrics;
 
 /// Maximum number of registry subscriptions per cluster. The limit is needed because callers choose
@@ -34,73 +32,13 @@ pub(super) enum Source {
     /// The providers of whichever service a call names, with one derived cluster per service.
     Services {
         registry: Arc<Registry>,
+        /// The layout, namespace and group of the services.
+        pattern: ServiceName,
         clusters: ArcSwap<HashMap<String, Arc<Cluster>>>,
         /// Lock held while a service is added. The reference is live while this configuration is
         /// current.
         adding: Mutex<Weak<()>>,
     },
-}
-
-/// A SOFARegistry-compatible registry, configured in `extends` with the type `registry`.
-pub(crate) struct Registry {
-    /// HTTP addresses from which the registry's server list is fetched.
-    pub(crate) addresses: Vec<String>,
-    /// Listen address for local applications that have no registry client of their own.
-    pub(crate) applications: Option<SocketAddr>,
-    client: OnceLock<Option<RegistryClient>>,
-}
-
-impl fmt::Debug for Registry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.addresses.join(","))
-    }
-}
-
-impl Registry {
-    pub(crate) fn new(addresses: Vec<String>, applications: Option<SocketAddr>) -> Self {
-        Self {
-            addresses,
-            applications,
-            client: OnceLock::new(),
-        }
-    }
-
-    /// Returns the registry client. It starts on first use, so that validating a configuration
-    /// opens no connection.
-    pub(crate) fn client(&self) -> Option<&RegistryClient> {
-        let client = self.client.get_or_init(|| {
-            let options = RegistryOptions {
-                app: Some("diwan-mesh".to_owned()),
-                ..RegistryOptions::new(Servers::Ask(self.addresses.clone()))
-            };
-            match RegistryClient::start(options) {
-                Ok(client) => Some(client),
-                Err(error) => {
-                    tracing::error!(%error, "failed to start the registry client; its services have no hosts");
-                    None
-                }
-            }
-        });
-        client.as_ref()
-    }
-}
-
-pub(super) struct Service {
-    pub(super) registry: Arc<Registry>,
-    pub(super) name: String,
-    list: Mutex<Option<watch::Receiver<Arc<[Provider]>>>>,
-    is_known: watch::Sender<bool>,
-}
-
-impl Service {
-    pub(super) fn new(registry: Arc<Registry>, name: String) -> Self {
-        Self {
-            registry,
-            name,
-            list: Mutex::default(),
-            is_known: watch::Sender::new(false),
-        }
-    }
 }
 
 /// Configured hosts, some of which have a DNS name instead of an address.
@@ -172,23 +110,6 @@ pub(super) fn sorted(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     addresses
 }
 
-fn found(providers: &[Provider]) -> Vec<Found> {
-    let now = std::time::SystemTime::now();
-    let hosts = providers.iter().filter_map(|provider| {
-        // A provider with weight 0 must receive no calls.
-        let weight = provider.weight_at(now);
-        (weight > 0).then(|| Found {
-            address: format!("{}:{}", provider.host, provider.addr.port()),
-            addr: Some(provider.addr.into()),
-            weight: weight.min(1000),
-            metadata: provider.attributes.clone(),
-            hostname: None,
-            is_plain: false,
-        })
-    });
-    hosts.collect()
-}
-
 impl Cluster {
     /// Returns this cluster, or the derived cluster of the named service. Returns `None` if the
     /// service limit is reached.
@@ -215,7 +136,6 @@ impl Cluster {
             return None;
         }
         let new = self.service_cluster(name)?;
-        new.learn();
         tokio::task::spawn_local(new.clone().live(Weak::clone(&current)));
         all.insert(name.to_owned(), new.clone());
         clusters.store(Arc::new(all));
@@ -223,9 +143,17 @@ impl Cluster {
     }
 
     fn service_cluster(&self, name: &str) -> Option<Arc<Self>> {
-        let Source::Services { registry, .. } = &self.source else {
+        let Source::Services {
+            registry, pattern, ..
+        } = &self.source
+        else {
             return None;
         };
+        let service = ServiceName {
+            name: name.to_owned(),
+            ..pattern.clone()
+        };
+
         Some(Arc::new(Self {
             name: format!("{}/{name}", self.name),
             members: ArcSwap::default(),
@@ -237,7 +165,7 @@ impl Cluster {
             ),
             subsets: self.subsets.clone(),
             manner: self.manner.clone(),
-            source: Source::Service(Service::new(registry.clone(), name.to_owned())),
+            source: Source::Service(Service::new(registry.clone(), service)),
             policy: self.policy,
             slow_start: self.slow_start,
             connect_timeout: self.connect_timeout,
@@ -258,9 +186,28 @@ impl Cluster {
 
     /// Carries over the hosts that were discovered from the registry before a reload.
     pub(super) fn renew(&self, before: &Self) {
-        if let Source::Service(_) = &self.source {
-            self.members.store(before.members.load_full());
+        if let (Source::Service(service), Source::Service(old)) = (&self.source, &before.source)
+            && service.name == old.name
+            && let Some(list) = old.listed.borrow().clone()
+        {
+            // The previous configuration stays in effect if this one is invalid, so no host leaves yet.
+            let known = before.members.load_full();
+            let hosts = self
+                .usable_hosts(service, &list)
+                .into_iter()
+                .flat_map(|found| self.manner.host(found, &known.hosts));
+            let selections = self
+                .selections
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            self.members.store(Arc::new(Members::new(
+                hosts.collect(),
+                self.subsets.as_ref(),
+                &selections,
+            )));
+            service.listed.send_replace(Some(list));
         }
+
         let Source::Services { clusters, .. } = &self.source else {
             return;
         };
@@ -269,9 +216,9 @@ impl Cluster {
             let Source::Service(service) = &old.source else {
                 continue;
             };
-            if let Some(new) = self.service_cluster(&service.name) {
-                new.members.store(old.members.load_full());
-                all.insert(service.name.clone(), new);
+            if let Some(new) = self.service_cluster(&service.name.name) {
+                new.renew(&old);
+                all.insert(service.name.name.clone(), new);
             }
         }
         clusters.store(Arc::new(all));
@@ -282,38 +229,35 @@ impl Cluster {
         if let Source::Services { adding, .. } = &self.source {
             *adding.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(current);
         }
-        self.learn();
     }
 
-    /// Subscribes to the service if necessary, and applies any provider list already received.
-    fn learn(&self) {
-        let Source::Service(service) = &self.source else {
-            return;
-        };
-        let Some(client) = service.registry.client() else {
-            return;
-        };
-        let mut list = service.list.lock().unwrap_or_else(PoisonError::into_inner);
-        let list = list.get_or_insert_with(|| client.subscribe(&service.name));
-        if list.has_changed().unwrap_or(false) {
-            self.set_members(found(&list.borrow_and_update()));
-            service.is_known.send_replace(true);
-        }
+    fn usable_hosts(&self, service: &Service, list: &[ListedHost]) -> Vec<Found> {
+        service.usable_hosts(list, |label| {
+            self.subsets
+                .as_ref()
+                .is_some_and(|subsets| subsets.selects_by(label))
+        })
     }
 
     /// Returns whether the host list is available, even if it is empty.
     pub(crate) fn is_known(&self) -> bool {
         match &self.source {
-            Source::Service(service) => *service.is_known.borrow(),
+            Source::Service(service) => service.listed.borrow().is_some(),
             _ => true,
         }
+    }
+
+    /// Returns whether every request to this cluster would fail for lack of a healthy host.
+    pub(crate) fn lacks_hosts(&self) -> bool {
+        !matches!(self.source, Source::Services { .. })
+            && !self.members().hosts.iter().any(|host| host.is_healthy())
     }
 
     /// Waits until the host list is available or the timeout expires.
     pub(crate) async fn known(&self, within: Duration) {
         if let Source::Service(service) = &self.source {
-            let mut known = service.is_known.subscribe();
-            let _ = timeout(within.min(FIRST_LIST), known.wait_for(|known| *known)).await;
+            let mut known = service.listed.subscribe();
+            let _ = timeout(within.min(FIRST_LIST), known.wait_for(Option::is_some)).await;
         }
     }
 
@@ -321,43 +265,60 @@ impl Cluster {
     /// `current`.
     pub(crate) async fn live(self: Arc<Self>, current: Weak<()>) {
         let mut checked = HashSet::new();
-        while current.strong_count() > 0 {
-            let hosts = self.members().hosts.clone();
-            checked.retain(|id| hosts.iter().any(|host| host.id == *id));
-            for host in hosts {
-                if self.health_check.is_none() {
-                    host.set_healthy(true);
-                } else if checked.insert(host.id) {
-                    let checking = check_health(current.clone(), self.clone(), host);
-                    tokio::task::spawn_local(checking);
+        self.start_health_checks(&current, &mut checked);
+
+        let mut apply = |found| {
+            self.set_members(found);
+            self.start_health_checks(&current, &mut checked);
+        };
+        let follow = async {
+            match &self.source {
+                Source::File | Source::Services { .. } => {}
+                Source::Names(names) => self.follow_names(names, apply).await,
+                Source::Service(service) => {
+                    service
+                        .follow(|list| apply(self.usable_hosts(service, list)))
+                        .await
                 }
             }
-            match &self.source {
-                Source::File | Source::Services { .. } => return,
-                Source::Names(names) => {
-                    sleep(names.every).await;
-                    let resolved = names.look_up().await;
-                    let before = self.members.load_full();
-                    let found = names.hosts(&resolved, &before);
-                    let old = before.hosts.iter().map(|host| (&host.address, &host.addr));
-                    if !old.eq(found.iter().map(|host| (&host.address, &host.addr))) {
-                        tracing::info!(cluster = %self.name, "DNS addresses of the cluster changed");
-                        self.set_members(found);
-                    }
-                }
-                Source::Service(service) => {
-                    let list = service
-                        .list
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .clone();
-                    let Some(mut list) = list else { return };
-                    match timeout(STALE, list.changed()).await {
-                        Ok(Ok(())) => self.learn(),
-                        Ok(Err(_)) => return,
-                        Err(_) => {}
-                    }
-                }
+        };
+        let replaced = async {
+            while current.strong_count() > 0 {
+                sleep(STALE).await;
+            }
+        };
+
+        tokio::select! {
+            () = follow => {}
+            () = replaced => {}
+        }
+    }
+
+    async fn follow_names(&self, names: &Names, mut apply: impl FnMut(Vec<Found>)) {
+        loop {
+            sleep(names.every).await;
+            let resolved = names.look_up().await;
+            let before = self.members.load_full();
+            let found = names.hosts(&resolved, &before);
+
+            let old = before.hosts.iter().map(|host| (&host.address, &host.addr));
+            if !old.eq(found.iter().map(|host| (&host.address, &host.addr))) {
+                tracing::info!(cluster = %self.name, "DNS addresses of the cluster changed");
+                apply(found);
+            }
+        }
+    }
+
+    /// Starts the checks of the hosts whose IDs are not yet in `checked`.
+    fn start_health_checks(self: &Arc<Self>, current: &Weak<()>, checked: &mut HashSet<usize>) {
+        let hosts = self.members().hosts.clone();
+        checked.retain(|id| hosts.iter().any(|host| host.id == *id));
+
+        for host in hosts {
+            if self.health_check.is_none() {
+                host.set_healthy(true);
+            } else if checked.insert(host.id) {
+                tokio::task::spawn_local(check_health(current.clone(), self.clone(), host));
             }
         }
     }

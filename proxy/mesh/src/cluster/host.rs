@@ -29,6 +29,8 @@ pub(crate) struct Host {
     pub(crate) sheet: Arc<ShardedMetrics>,
     /// Health according to the active health checks.
     healthy: AtomicBool,
+    /// Whether the last attempt to connect has failed.
+    unreachable: AtomicBool,
     /// Whether the host has been removed from its cluster.
     left: AtomicBool,
     /// Tick until which other hosts are preferred.
@@ -84,6 +86,7 @@ impl Host {
             dialer: Dialer::new(limits),
             sheet: ShardedMetrics::new(workers),
             healthy: AtomicBool::new(true),
+            unreachable: AtomicBool::new(false),
             left: AtomicBool::new(false),
             avoid_until: AtomicU64::new(0),
             ejected_until: AtomicU64::new(0),
@@ -134,13 +137,19 @@ impl Host {
         };
         let within = cluster.connect_timeout;
         let tls = self.client_tls();
-        match tls.filter(|_| !alpn.is_empty()) {
+        let connected = match tls.filter(|_| !alpn.is_empty()) {
             Some(tls) => {
                 let tls = tls.with_alpn(alpn);
                 self.dialer.connect(addr, Some(&tls), within).await
             }
             None => self.dialer.connect(addr, tls, within).await,
-        }
+        };
+        self.unreachable.store(connected.is_err(), Relaxed);
+        connected
+    }
+
+    pub(crate) fn is_unreachable(&self) -> bool {
+        self.unreachable.load(Relaxed)
     }
 
     pub(crate) fn checked(&self, good: bool) {
@@ -176,6 +185,7 @@ impl Host {
         if changed && healthy {
             self.since.store(tick(Instant::now()), Relaxed);
             self.avoid_until.store(0, Relaxed);
+            self.unreachable.store(false, Relaxed);
         }
         changed
     }

@@ -124,6 +124,10 @@ impl Subsets {
         }
     }
 
+    pub(super) fn selects_by(&self, label: &str) -> bool {
+        self.selectors.iter().flatten().any(|key| key == label)
+    }
+
     fn select_fallback(&self, hosts: &[Arc<Host>]) -> Vec<usize> {
         match &self.fallback {
             Fallback::None => Vec::new(),

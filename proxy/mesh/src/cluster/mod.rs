@@ -9,6 +9,9 @@ mod http_probe;
 mod members;
 mod outlier;
 mod read;
+mod registry;
+mod service;
+mod subscription;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,13 +24,14 @@ use arc_swap::{ArcSwap, Guard};
 pub(crate) use balance::{Choice, hash_of};
 use breaker::Breaker;
 pub(crate) use breaker::{Permit, Resource};
-pub(crate) use discovery::Registry;
 use discovery::Source;
 pub(crate) use health::HealthCheck;
 pub(crate) use host::{Host, HostTls, tick};
 use members::{Found, HostOptions, Members, Subsets};
 pub(crate) use outlier::OutlierRule;
 pub(crate) use read::read_clusters;
+pub(crate) use registry::Registry;
+pub use registry::read_password;
 
 use crate::metrics::ShardedMetrics;
 

@@ -8,7 +8,9 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use diwan_net::Address;
 
-use super::discovery::{Names, Service, Source, sorted};
+use super::discovery::{Names, Source, sorted};
+use super::service::Service;
+use super::subscription::ServiceName;
 use super::{
     Breaker, Cluster, Clusters, Found, HealthCheck, HostOptions, Members, Metadata, Policy,
     Registry, SlowStart, Subsets,
@@ -28,7 +30,7 @@ pub(crate) fn read_clusters(
     report: &Report,
     section: &Section<'_>,
     before: Option<&Clusters>,
-    registry: Option<&Arc<Registry>>,
+    registry: &Arc<Registry>,
     workers: usize,
 ) -> Clusters {
     let reader = Reader {
@@ -70,7 +72,7 @@ pub(crate) fn read_clusters(
 
 struct Reader<'b> {
     before: Option<&'b Clusters>,
-    registry: Option<&'b Arc<Registry>>,
+    registry: &'b Arc<Registry>,
     workers: usize,
 }
 
@@ -151,18 +153,16 @@ impl Reader<'_> {
         let kind = section.text("type").unwrap_or("SIMPLE");
         if kind == "REGISTRY" {
             section.not_needed(&["hosts"]);
-            let Some(registry) = self.registry.cloned() else {
-                let text = "needs a registry: add an entry of type registry with its addresses to `extends`";
-                section.error("type", text);
-                return (Source::File, Vec::new());
-            };
-            let source = match section.text("service") {
-                Some(name) => Source::Service(Service::new(registry, name.to_owned())),
-                None => Source::Services {
+            let registry = self.registry.clone();
+            let source = match ServiceName::read(section, &registry) {
+                Some(pattern) if pattern.name.is_empty() => Source::Services {
                     registry,
+                    pattern,
                     clusters: ArcSwap::default(),
                     adding: Mutex::default(),
                 },
+                Some(name) => Source::Service(Service::new(registry, name)),
+                None => Source::File,
             };
             return (source, Vec::new());
         }

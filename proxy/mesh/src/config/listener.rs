@@ -135,7 +135,7 @@ impl Listener {
 /// Default idle timeout, as `DefaultIdleTimeout` in `mosn/mosn:pkg/types/const.go`.
 const IDLE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(90);
 
-pub(super) fn read_address(section: &Section<'_>, key: &str, text: &str) -> Option<SocketAddr> {
+pub(crate) fn read_address(section: &Section<'_>, key: &str, text: &str) -> Option<SocketAddr> {
     // Go treats a missing host as all interfaces.
     let full = match text.strip_prefix(':') {
         Some(port) => format!("0.0.0.0:{port}"),

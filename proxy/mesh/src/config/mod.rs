@@ -4,6 +4,7 @@
 pub(crate) mod certificate;
 mod listener;
 mod networks;
+mod origin;
 mod restrictions;
 mod section;
 mod tcp;
@@ -18,9 +19,10 @@ use std::time::Duration;
 use std::{fs, thread};
 
 pub(crate) use diwan_document::{Node, Value, parse};
-pub(crate) use listener::{Http, HttpVersion, Listener, Mode};
-use listener::{Shared, read_address, read_listener};
+pub(crate) use listener::{Http, HttpVersion, Listener, Mode, read_address};
+use listener::{Shared, read_listener};
 pub(crate) use networks::Networks;
+pub use origin::Origin;
 pub(crate) use restrictions::is_restriction;
 pub use section::Diagnostic;
 pub(crate) use section::{Report, Section};
@@ -43,7 +45,7 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 pub(crate) struct Snapshot {
     pub(crate) clusters: Clusters,
     /// Registry from which clusters of type REGISTRY get their hosts.
-    pub(crate) registry: Option<Arc<Registry>>,
+    pub(crate) registry: Arc<Registry>,
     pub(crate) routers: BTreeMap<String, Arc<Router>>,
     /// Listeners by name.
     pub(crate) listeners: BTreeMap<String, Arc<Listener>>,
@@ -103,11 +105,19 @@ impl Snapshot {
 ///
 /// Returns all diagnostics if at least one of them is fatal.
 pub(crate) fn load(
-    file: &str,
+    origin: &Origin,
     before: Option<&Snapshot>,
 ) -> Result<(Snapshot, Vec<Diagnostic>), Vec<Diagnostic>> {
     let report = Report::default();
-    let snapshot = read_tree(&report, file).and_then(|tree| read(&report, file, tree, before));
+    let tree = match &origin.content {
+        // The data ID always ends in `.yaml`, but JSON may have tabs, which YAML rejects.
+        Some(content) => parse(content, false)
+            .ok()
+            .or_else(|| parse_tree(&report, &origin.file, content)),
+        None => read_tree(&report, &origin.file),
+    };
+    let snapshot = tree.and_then(|tree| read(&report, origin, tree, before));
+
     let mut problems = report.problems.into_inner();
     problems.sort_by(|a, b| (&a.file, a.line).cmp(&(&b.file, b.line)));
     match snapshot {
@@ -118,27 +128,29 @@ pub(crate) fn load(
 
 /// Parses a file as JSON or YAML, depending on its extension.
 pub(crate) fn read_tree(report: &Report, file: &str) -> Option<Node> {
-    let fail = |line, text| {
-        report.problems.borrow_mut().push(Diagnostic {
-            file: file.to_owned(),
-            line,
-            path: String::new(),
-            text,
-            fatal: true,
-        });
-        None
+    let problem = match read_file(file).map(String::from_utf8) {
+        Ok(Ok(text)) => return parse_tree(report, file, &text),
+        Ok(Err(error)) => format!("the file is not valid UTF-8: {error}"),
+        Err(error) => error.to_string(),
     };
-    let text = match read_file(file).map(String::from_utf8) {
-        Ok(Ok(text)) => text,
-        Ok(Err(error)) => return fail(1, format!("the file is not valid UTF-8: {error}")),
-        Err(error) => return fail(1, error.to_string()),
-    };
+    report
+        .problems
+        .borrow_mut()
+        .push(Diagnostic::error(file, problem));
+    None
+}
+
+fn parse_tree(report: &Report, file: &str, text: &str) -> Option<Node> {
     let name = file.to_ascii_lowercase();
     let is_yaml = name.ends_with(".yaml") || name.ends_with(".yml");
-    match parse(&text, is_yaml) {
-        Ok(tree) => Some(tree),
-        Err(malformed) => fail(malformed.line, malformed.problem),
-    }
+
+    let parsed = parse(text, is_yaml).map_err(|malformed| Diagnostic {
+        line: malformed.line,
+        ..Diagnostic::error(file, malformed.problem)
+    });
+    parsed
+        .map_err(|error| report.problems.borrow_mut().push(error))
+        .ok()
 }
 
 /// Reads a file, failing if it exceeds the size limit.
@@ -212,8 +224,13 @@ const OUT_OF_SCOPE: [(&str, &str); 5] = [
     ),
 ];
 
-fn read(report: &Report, file: &str, tree: Node, before: Option<&Snapshot>) -> Option<Snapshot> {
-    let root = Section::root(report, file, &tree)?;
+fn read(
+    report: &Report,
+    origin: &Origin,
+    tree: Node,
+    before: Option<&Snapshot>,
+) -> Option<Snapshot> {
+    let root = Section::root(report, &origin.file, &tree)?;
     // These keys concern only MOSN's own process.
     root.not_needed(&["inherit_old_mosnconfig", "pprof"]);
     for (key, feature) in OUT_OF_SCOPE {
@@ -255,14 +272,14 @@ fn read(report: &Report, file: &str, tree: Node, before: Option<&Snapshot>) -> O
         |before| before.workers,
     );
 
-    let registry = read_registry(&root, before.and_then(|before| before.registry.as_ref()));
+    let registry = Registry::read(&root, origin, before.map(|before| &before.registry));
     let manager = root.section("cluster_manager");
     let clusters = manager.map(|manager| {
         read_clusters(
             report,
             &manager,
             before.map(|before| &before.clusters),
-            registry.as_ref(),
+            &registry,
             workers,
         )
     });
@@ -409,43 +426,6 @@ fn read_tracing(section: &Section<'_>) -> (Option<Digests>, Option<Arc<Reporter>
     }
     config.ignore_rest();
     (None, None)
-}
-
-/// Parses the registry in `extends`, MOSN's section for extensions.
-fn read_registry(root: &Section<'_>, before: Option<&Arc<Registry>>) -> Option<Arc<Registry>> {
-    let mut registry = None;
-    for extension in root.sections("extends") {
-        let kind = extension.text("type").unwrap_or_default();
-        let config = extension.section("config");
-        let Some(config) = config.filter(|_| kind == "registry") else {
-            extension.warn(
-                "type",
-                format!("{kind:?} has no effect: only registry is supported"),
-            );
-            continue;
-        };
-        let addresses = config.strings("addresses");
-        let addresses: Vec<_> = addresses.into_iter().map(str::to_owned).collect();
-        if addresses.is_empty() {
-            config.error(
-                "addresses",
-                "is missing: expected the HOST:PORT of the registry's HTTP endpoint",
-            );
-            continue;
-        }
-        let applications = config.text("applications");
-        let applications =
-            applications.and_then(|text| read_address(&config, "applications", text));
-        if applications.is_some_and(|address| !address.ip().is_loopback()) {
-            let text = "must be a loopback address, such as 127.0.0.1:13330";
-            config.error("applications", text);
-        }
-        let is_same = |before: &&Arc<Registry>| before.addresses == addresses;
-        let same = before.filter(is_same).cloned();
-        let new = || Arc::new(Registry::new(addresses.clone(), applications));
-        registry = Some(same.unwrap_or_else(new));
-    }
-    registry
 }
 
 fn read_prometheus(metrics: &Section<'_>) -> Option<Prometheus> {

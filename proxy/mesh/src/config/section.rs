@@ -21,6 +21,28 @@ pub struct Diagnostic {
     pub fatal: bool,
 }
 
+impl Diagnostic {
+    /// Writes the diagnostic to the log, as an error or a warning.
+    pub fn log(&self) {
+        if self.fatal {
+            tracing::error!("{self}");
+        } else {
+            tracing::warn!("{self}");
+        }
+    }
+
+    /// Creates an error that concerns the whole file.
+    pub(crate) fn error(file: &str, text: String) -> Self {
+        Self {
+            file: file.to_owned(),
+            line: 1,
+            path: String::new(),
+            text,
+            fatal: true,
+        }
+    }
+}
+
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}: ", self.file, self.line)?;

@@ -38,6 +38,10 @@ impl TcpProxy {
         Some(&route.target)
     }
 
+    pub(crate) fn targets(&self) -> impl Iterator<Item = &Target> {
+        self.routes.iter().map(|route| &route.target)
+    }
+
     /// Returns whether each route names the callers that may use it.
     pub(super) fn checks_sources(&self) -> bool {
         self.routes

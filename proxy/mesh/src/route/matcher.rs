@@ -96,6 +96,38 @@ impl Matcher {
         failed.map(|(text, _)| Mismatch::Expression(text))
     }
 
+    /// Describes the conditions for an operator. It omits the values of headers, which may be secret.
+    pub(crate) fn summary(&self) -> String {
+        let path = self.path.as_ref().map(|path| match path {
+            PathMatch::Prefix(prefix) => format!("{prefix}*"),
+            PathMatch::Exact(path) => path.clone(),
+            PathMatch::Regex(regex, _) => format!("~{regex}"),
+        });
+        let headers = self.headers.iter().map(|header| match &header.value {
+            Pattern::Text(service) if header.name == "service" => service.clone(),
+            _ => format!("[{}]", header.name),
+        });
+
+        let mut parts: Vec<_> = self
+            .method
+            .clone()
+            .into_iter()
+            .chain(path)
+            .chain(headers)
+            .collect();
+        parts.extend(self.variables.first().map(|_| "[variables]".to_owned()));
+        parts.extend(
+            self.expressions
+                .first()
+                .map(|_| "[dsl_expressions]".to_owned()),
+        );
+        if parts.is_empty() {
+            "*".to_owned()
+        } else {
+            parts.join(" ")
+        }
+    }
+
     /// Parses a `match` section. MOSN uses only one kind of condition, so the keys of the other
     /// kinds stay unread and are reported as having no effect.
     pub(super) fn read(section: &Section<'_>, is_denial: bool) -> Option<Self> {

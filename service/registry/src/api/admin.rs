@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 
 use super::access::{self, Secrets};
 use super::http::Http;
-use super::nacos::{Name, catalog, method_call};
+use super::nacos::{Name, catalog, method_call, proxies};
 use super::operate::{AdminRequest, NodeAnswers};
 use super::switches::Unchanged;
 use crate::state::{InstanceSum, ServiceName};
@@ -40,6 +40,7 @@ impl Http {
                 "/registry/v1/endpoints",
                 api.get(catalog::endpoints).merge(api.put(catalog::edit)),
             )
+            .route("/registry/v1/proxies", api.get(proxies::list_proxies))
             .route("/registry/v1/call", api.post(method_call::call))
             .route("/registry/v1/instances", api.get(instances))
             .route("/registry/v1/subscribers", api.get(subscribers))

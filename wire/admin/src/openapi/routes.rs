@@ -305,7 +305,14 @@ fn users(api: &mut Api) {
 }
 
 fn registry(api: &mut Api) {
-    use crate::{catalog::*, registry::*};
+    use crate::{catalog::*, proxies::*, registry::*};
+    api.add(
+        "GET /registry/v1/proxies",
+        "List the managed network proxies",
+    )
+    .query::<ProxyQuery>()
+    .list()
+    .returns::<ProxyList>();
     api.add(
         "GET /registry/v1/catalog",
         "List services by namespace and group",

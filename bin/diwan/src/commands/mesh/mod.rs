@@ -1,13 +1,16 @@
 //! `diwan mesh`: the network proxy.
 
 mod applications;
+mod managed;
+mod proxies;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use diwan_mesh::{Diagnostic, RouteQuery, check_with_notes, why};
+use diwan::config::NacosOptions;
+use diwan_mesh::{Diagnostic, Manager, Origin, RouteQuery, check_with_notes, why};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
@@ -19,6 +22,8 @@ pub(super) struct Mesh {
     /// MOSN configuration in JSON or YAML
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
+    #[command(flatten)]
+    managed: managed::Managed,
     /// Stop when standard input is closed
     #[arg(long, hide = true)]
     lifeline: bool,
@@ -28,13 +33,13 @@ pub(super) struct Mesh {
 enum Action {
     /// Report the errors in a configuration, and the keys that have no effect
     Check {
-        /// MOSN configuration in JSON or YAML
-        file: PathBuf,
+        #[command(flatten)]
+        file: File,
     },
     /// Show the listener, route and hosts for a request, and why the others do not match
     Why {
-        /// MOSN configuration in JSON or YAML
-        file: PathBuf,
+        #[command(flatten)]
+        file: File,
         /// Protocol of the request: bolt, boltv2, dubbo, Http1 or Http2
         protocol: String,
         /// Service name, or for HTTP a path with an optional host in front
@@ -42,77 +47,121 @@ enum Action {
         /// Method name, and headers or attachments as KEY=VALUE
         more: Vec<String>,
     },
+    /// List the proxies that run with --node, with their versions, hosts and traffic
+    Proxies(proxies::Proxies),
+}
+
+#[derive(Args)]
+struct File {
+    /// MOSN configuration in JSON or YAML
+    file: PathBuf,
+    /// Read the file as a proxy with this --node would; the node is not contacted
+    #[arg(long, value_name = "ADDRESS")]
+    node: Option<NacosOptions>,
+}
+
+impl File {
+    fn origin(&self) -> Origin {
+        Origin::new(&self.file.to_string_lossy(), self.node.clone())
+    }
 }
 
 impl super::Run for Mesh {
     const ABOUT: &'static str = "Run the network proxy with a MOSN configuration";
 
     fn run(self) -> crate::Result<ExitCode> {
-        run(&self)
-    }
-}
-
-fn run(arguments: &Mesh) -> crate::Result<ExitCode> {
-    match (&arguments.action, &arguments.config) {
-        (Some(Action::Check { file }), _) => {
-            let (problems, code) = match check_with_notes(&file.to_string_lossy()) {
-                Ok((problems, notes)) => {
-                    notes.iter().for_each(|note| eprintln!("note: {note}"));
-                    let code = u8::from(!problems.is_empty());
-                    (problems, code)
-                }
-                Err(problems) => (problems, 2),
-            };
-            for problem in &problems {
-                println!("{problem}");
-            }
-            match code {
-                0 => println!("{} is valid", file.display()),
-                1 => println!(
-                    "{} is valid, but the keys above are ignored",
-                    file.display()
-                ),
-                _ => println!("{} is invalid", file.display()),
-            }
-            Ok(ExitCode::from(code))
-        }
-        (
+        match self.action {
+            Some(Action::Check { file }) => Ok(check_file(&file)),
             Some(Action::Why {
                 file,
                 protocol,
                 target,
                 more,
-            }),
-            _,
-        ) => {
-            let headers = more.iter().map(|word| match word.split_once('=') {
-                Some((key, value)) => (key.to_owned(), value.to_owned()),
-                None => ("method".to_owned(), word.clone()),
-            });
-            let query = RouteQuery {
-                protocol: protocol.clone(),
-                target: target.clone(),
-                headers: headers.collect(),
-            };
-            match why(&file.to_string_lossy(), &query) {
-                Ok(text) => {
-                    print!("{text}");
-                    Ok(ExitCode::SUCCESS)
-                }
-                Err(problems) => {
-                    for problem in &problems {
-                        println!("{problem}");
+            }) => Ok(explain_route(&file, protocol, target, &more)),
+            Some(Action::Proxies(proxies)) => proxies.run().map(|()| ExitCode::SUCCESS),
+            None => {
+                let source = match (self.config, self.managed.connect()?) {
+                    (Some(file), _) => Source::File(file),
+                    (None, Some(manager)) => Source::Nodes(Box::new(manager)),
+                    (None, None) => {
+                        return Err(
+                            "--config FILE is required, or --node ADDRESS with --group NAME".into(),
+                        );
                     }
-                    Ok(ExitCode::from(2))
-                }
+                };
+
+                let code = crate::block_on(serve(source, self.lifeline))?;
+                diwan::trace::Tracer::global().close(TRACE_FLUSH_TIMEOUT);
+                Ok(code)
             }
         }
-        (None, Some(file)) => {
-            let code = crate::block_on(serve(&file.to_string_lossy(), arguments.lifeline))?;
-            diwan::trace::Tracer::global().close(TRACE_FLUSH_TIMEOUT);
-            Ok(code)
+    }
+}
+
+fn check_file(file: &File) -> ExitCode {
+    let (problems, code, verdict) = match check_with_notes(file.origin()) {
+        Ok((warnings, notes)) => {
+            notes.iter().for_each(|note| eprintln!("note: {note}"));
+            if warnings.is_empty() {
+                (warnings, 0, "is valid")
+            } else {
+                (warnings, 1, "is valid, but the keys above are ignored")
+            }
         }
-        (None, None) => Err("--config FILE is required".into()),
+        Err(problems) => (problems, 2, "is invalid"),
+    };
+
+    problems.iter().for_each(|problem| println!("{problem}"));
+    println!("{} {verdict}", file.file.display());
+    ExitCode::from(code)
+}
+
+fn explain_route(file: &File, protocol: String, target: String, words: &[String]) -> ExitCode {
+    let headers = words.iter().map(|word| match word.split_once('=') {
+        Some((key, value)) => (key.to_owned(), value.to_owned()),
+        None => ("method".to_owned(), word.clone()),
+    });
+    let query = RouteQuery {
+        protocol,
+        target,
+        headers: headers.collect(),
+    };
+
+    match why(file.origin(), &query) {
+        Ok(text) => {
+            print!("{text}");
+            ExitCode::SUCCESS
+        }
+        Err(problems) => {
+            problems.iter().for_each(|problem| println!("{problem}"));
+            ExitCode::from(2)
+        }
+    }
+}
+
+/// The source of a running proxy's configuration.
+enum Source {
+    File(PathBuf),
+    Nodes(Box<Manager>),
+}
+
+impl Source {
+    async fn start(&mut self) -> Result<diwan_mesh::Mesh, Vec<Diagnostic>> {
+        match self {
+            Self::File(file) => {
+                let (mesh, warnings) = diwan_mesh::Mesh::start(&file.to_string_lossy())?;
+                warn(&warnings);
+                Ok(mesh)
+            }
+            Self::Nodes(manager) => Ok(manager.start().await),
+        }
+    }
+
+    async fn follow(&mut self, mesh: &diwan_mesh::Mesh) {
+        match self {
+            Self::File(_) => std::future::pending().await,
+            Self::Nodes(manager) => manager.follow(mesh).await,
+        }
     }
 }
 
@@ -120,13 +169,7 @@ fn run(arguments: &Mesh) -> crate::Result<ExitCode> {
 const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn warn(problems: &[Diagnostic]) {
-    for problem in problems {
-        if problem.fatal {
-            tracing::error!("{problem}");
-        } else {
-            tracing::warn!("{problem}");
-        }
-    }
+    problems.iter().for_each(Diagnostic::log);
 }
 
 async fn ended(lifeline: &mut Option<oneshot::Receiver<()>>) {
@@ -136,19 +179,38 @@ async fn ended(lifeline: &mut Option<oneshot::Receiver<()>>) {
     }
 }
 
-async fn serve(file: &str, lifeline: bool) -> ExitCode {
+async fn serve(mut source: Source, lifeline: bool) -> ExitCode {
     if let Err(error) = diwan::trace::Tracer::global().connect_by_environment("mesh") {
         tracing::error!(%error, "cannot set up the export of traces");
         return ExitCode::from(2);
     }
-    let (mesh, problems) = match diwan_mesh::Mesh::start(file) {
+
+    let kinds = [
+        SignalKind::terminate(),
+        SignalKind::interrupt(),
+        SignalKind::hangup(),
+    ];
+    let [Ok(mut terminate), Ok(mut interrupt), Ok(mut hangup)] = kinds.map(signal) else {
+        tracing::error!("cannot install the signal handlers");
+        return ExitCode::FAILURE;
+    };
+    let mut lifeline = lifeline.then(diwan_node::end_of_input);
+
+    // A managed proxy waits until it has a valid file.
+    let started = tokio::select! {
+        started = source.start() => started,
+        () = ended(&mut lifeline) => return ExitCode::SUCCESS,
+        _ = terminate.recv() => return ExitCode::SUCCESS,
+        _ = interrupt.recv() => return ExitCode::SUCCESS,
+    };
+    let mesh = match started {
         Ok(started) => started,
         Err(problems) => {
             warn(&problems);
             return ExitCode::from(2);
         }
     };
-    warn(&problems);
+
     if let Some(applications) = mesh.applications() {
         tokio::spawn(applications::serve(applications));
     }
@@ -163,18 +225,10 @@ async fn serve(file: &str, lifeline: bool) -> ExitCode {
             });
         }
     });
-    let kinds = [
-        SignalKind::terminate(),
-        SignalKind::interrupt(),
-        SignalKind::hangup(),
-    ];
-    let [Ok(mut terminate), Ok(mut interrupt), Ok(mut hangup)] = kinds.map(signal) else {
-        tracing::error!("cannot install the signal handlers");
-        return ExitCode::FAILURE;
-    };
-    let mut lifeline = lifeline.then(diwan_node::end_of_input);
+
     loop {
         tokio::select! {
+            () = source.follow(&mesh) => {}
             () = ended(&mut lifeline) => break,
             _ = terminate.recv() => break,
             _ = interrupt.recv() => break,

@@ -6,6 +6,7 @@ use axum::Json;
 use diwan_admin::catalog::{
     self as api, Catalog, CatalogQuery, CatalogService, EditEndpoint, EndpointList, EndpointQuery,
 };
+use diwan_admin::proxies::STATUS_GROUP;
 use diwan_admin::server::{Call, Reply};
 use diwan_admin::{ApiError, Empty, Order};
 use diwan_auth::{Principal, Readable};
@@ -45,7 +46,7 @@ impl Shared {
         let (registry, created) = (self.registry.borrow(), self.nacos.services.borrow());
         let names = registry.in_use().chain(created.names());
         names
-            .filter(|name| name.group != SETTINGS_GROUP)
+            .filter(|name| name.group != SETTINGS_GROUP && name.group != STATUS_GROUP)
             .cloned()
             .collect()
     }

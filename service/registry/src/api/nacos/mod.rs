@@ -22,6 +22,7 @@ pub(super) mod method_call;
 mod names;
 mod own;
 mod persistent;
+pub(super) mod proxies;
 mod services;
 mod store;
 mod switches;

@@ -1,5 +1,5 @@
 server:
-  port: 18080
+  port: 18084
 
 spring:
   application:
@@ -18,9 +18,6 @@ spring:
         - id: coupons
           uri: lb://order
           predicates: ["Path=/coupons/**"]
-        - id: stock
-          uri: lb://stock
-          predicates: ["Path=/stock/*", "Method=GET"]
         - id: accounts
           uri: lb://account
           predicates: ["Path=/accounts/*"]

@@ -1,33 +1,32 @@
+//! The running proxy: its ports, its workers and the changes of its configuration.
+
+mod handover;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
-use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::mpsc::{RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::{Duration, Instant};
 
 use diwan_net::{
-    Address, ConnectionLimits, LateAnswers, Listening, Server, ServerOptions, ServerTls, Stats,
-    WithoutTls, Workers,
+    Address, ConnectionLimits, Listening, Server, ServerOptions, ServerTls, Stats, WithoutTls,
+    Workers,
 };
 use diwan_rpc::registry::RegistryClient;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
 use crate::admin::{self, Pages};
-use crate::config::{Diagnostic, Listener, Mode, Snapshot, load};
+use crate::config::{Diagnostic, Listener, Mode, Origin, Snapshot, load};
 use crate::filter::Process;
 use crate::listen::protocols;
-use crate::rpc::Callers;
-use crate::upgrade::{self, Channel, Moved, Moving};
+use crate::upgrade;
 use crate::worker::Worker;
 
 /// A running proxy.
 pub struct Mesh {
-    inner: Arc<Inner>,
+    pub(crate) inner: Arc<Inner>,
     took_over: bool,
 }
 
@@ -47,6 +46,8 @@ pub struct Applications {
 /// State of the proxy, shared with the admin API.
 pub(crate) struct Inner {
     file: String,
+    /// The source of the running configuration. Its lock is held throughout a reload.
+    origin: Mutex<Origin>,
     workers: Workers,
     /// Dedicated thread for the admin API, so that it never delays proxied requests.
     admin: Workers,
@@ -77,6 +78,8 @@ struct State {
     pages: BTreeMap<SocketAddr, OpenPages>,
     /// Token that keeps health checks and discovery running until it is dropped.
     checks: Arc<()>,
+    /// Whether a new process is taking the ports, or has taken them.
+    is_handing_over: bool,
 }
 
 /// An open port.
@@ -102,8 +105,8 @@ struct OpenPages {
 /// # Errors
 ///
 /// Returns all diagnostics if at least one of them is fatal.
-pub fn check(file: &str) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
-    load(file, None).map(|(_, problems)| problems)
+pub fn check(file: impl Into<Origin>) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
+    load(&file.into(), None).map(|(_, problems)| problems)
 }
 
 /// Like [`check`], but also returns the keys that the proxy accepts without needing their values.
@@ -111,8 +114,10 @@ pub fn check(file: &str) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
 /// # Errors
 ///
 /// Returns all diagnostics if at least one of them is fatal.
-pub fn check_with_notes(file: &str) -> Result<(Vec<Diagnostic>, Vec<Diagnostic>), Vec<Diagnostic>> {
-    load(file, None).map(|(snapshot, warnings)| (warnings, snapshot.notes))
+pub fn check_with_notes(
+    file: impl Into<Origin>,
+) -> Result<(Vec<Diagnostic>, Vec<Diagnostic>), Vec<Diagnostic>> {
+    load(&file.into(), None).map(|(snapshot, warnings)| (warnings, snapshot.notes))
 }
 
 impl Mesh {
@@ -121,10 +126,12 @@ impl Mesh {
     /// # Errors
     ///
     /// Returns diagnostics if the configuration is invalid or the proxy cannot start.
-    pub fn start(file: &str) -> Result<(Self, Vec<Diagnostic>), Vec<Diagnostic>> {
-        let (snapshot, problems) = load(file, None)?;
+    pub fn start(file: impl Into<Origin>) -> Result<(Self, Vec<Diagnostic>), Vec<Diagnostic>> {
+        let origin = file.into();
+        let file = &origin.file;
+        let (snapshot, problems) = load(&origin, None)?;
         let snapshot = Arc::new(snapshot);
-        let fail = |error: io::Error| vec![problem(file, error.to_string())];
+        let fail = |error: io::Error| vec![Diagnostic::error(file, error.to_string())];
         let workers = Workers::start("diwan-mesh", Some(snapshot.workers)).map_err(fail)?;
         for index in 0..workers.len() {
             let snapshot = snapshot.clone();
@@ -145,9 +152,11 @@ impl Mesh {
             ports: BTreeMap::new(),
             pages: BTreeMap::new(),
             checks: Arc::default(),
+            is_handing_over: false,
         };
         let inner = Arc::new(Inner {
             file: file.to_owned(),
+            origin: Mutex::new(origin.clone()),
             workers,
             admin: Workers::start("diwan-admin", Some(1)).map_err(fail)?,
             state: Mutex::new(state),
@@ -168,7 +177,7 @@ impl Mesh {
         if let Some(folder) = &snapshot.upgrade_folder {
             let listener = upgrade::offer(folder).map_err(fail)?;
             let inner = Arc::downgrade(&inner);
-            thread::spawn(move || offer_upgrade(&inner, &listener));
+            thread::spawn(move || handover::offer_upgrade(&inner, &listener));
         }
         Ok((Self { inner, took_over }, problems))
     }
@@ -179,14 +188,14 @@ impl Mesh {
     ///
     /// Returns diagnostics if the reload fails. The previous configuration then stays in effect.
     pub fn reload(&self) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
-        self.inner.reload()
+        self.inner.reload(None)
     }
 
     /// Returns the endpoint settings for local applications that have no registry client, if
     /// `extends` configures them.
     pub fn applications(&self) -> Option<Applications> {
         let snapshot = self.inner.snapshot();
-        let registry = snapshot.registry.as_ref()?;
+        let registry = &snapshot.registry;
         Some(Applications {
             address: registry.applications?,
             registry: registry.client()?.clone(),
@@ -268,11 +277,26 @@ impl Inner {
             .map(|port| port.server.stats().clone())
     }
 
-    pub(crate) fn reload(self: &Arc<Self>) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
-        let before = self.snapshot();
+    /// Reads the configuration again, or replaces it with the `content` that a node has sent.
+    pub(crate) fn reload(
+        self: &Arc<Self>,
+        content: Option<Arc<str>>,
+    ) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
+        let mut current = self.origin.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.lock().is_handing_over {
+            return Err(vec![Diagnostic::error(
+                &self.file,
+                "a new process is replacing this one".to_owned(),
+            )]);
+        }
+
+        let mut origin = current.clone();
+        origin.content = content.or(origin.content);
         let count = |_: &Vec<Diagnostic>| _ = self.reloads_failed.fetch_add(1, Relaxed);
-        let (snapshot, problems) = load(&self.file, Some(&before)).inspect_err(count)?;
+        let (snapshot, problems) = load(&origin, Some(&self.snapshot())).inspect_err(count)?;
         self.take_over(Arc::new(snapshot)).inspect_err(count)?;
+
+        *current = origin;
         tracing::info!(file = %self.file, "configuration reloaded");
         Ok(problems)
     }
@@ -281,7 +305,15 @@ impl Inner {
     /// workers only if that succeeds.
     fn take_over(self: &Arc<Self>, snapshot: Arc<Snapshot>) -> Result<(), Vec<Diagnostic>> {
         let mut state = self.lock();
-        let mut opened = Vec::new();
+        let fail = |listener: &Listener, error: io::Error| {
+            let text = format!(
+                "listener {:?}: {}: {error}",
+                listener.name, listener.address
+            );
+            vec![Diagnostic::error(&self.file, text)]
+        };
+
+        let mut sockets = Vec::new();
         for (name, listener) in &snapshot.listeners {
             let old = state.ports.get(name);
             if old.is_some_and(|port| port.suits(listener)) {
@@ -293,20 +325,16 @@ impl Inner {
                 .ports
                 .values()
                 .find(|port| port.listener.address == listener.address);
-            let port = match same {
+            let socket = match same {
                 Some(port) => port.socket.try_clone(),
                 None => match state.inherited.remove(&listener.address) {
                     Some(socket) => Ok(socket),
                     None => Listening::open(&listener.address),
                 },
             };
-            let port = port.and_then(|socket| self.serve(socket, listener));
-            let port = port.map_err(|error| {
-                let text = format!("listener {name:?}: {}: {error}", listener.address);
-                vec![problem(&self.file, text)]
-            })?;
-            opened.push((name.clone(), port));
+            sockets.push((listener, socket.map_err(|error| fail(listener, error))?));
         }
+
         let mut pages = Vec::new();
         for (address, wanted) in wanted_pages(&snapshot) {
             if state
@@ -314,19 +342,29 @@ impl Inner {
                 .get(&address)
                 .is_none_or(|open| open.pages != wanted)
             {
-                // A port whose endpoints change must be closed before it is reopened.
-                state.pages.remove(&address);
                 let place = Address::Tcp(address);
                 let inherited = state.inherited.remove(&place);
-                let socket = inherited.map_or_else(|| Listening::open(&place), Ok);
+                let socket = match state.pages.get(&address) {
+                    Some(open) => open.socket.try_clone(),
+                    None => inherited.map_or_else(|| Listening::open(&place), Ok),
+                };
                 let socket = socket.map_err(|error| {
-                    vec![problem(
+                    vec![Diagnostic::error(
                         &self.file,
                         format!("cannot open the admin or metrics port {address}: {error}"),
                     )]
                 })?;
                 pages.push((address, wanted, socket));
             }
+        }
+
+        // No server starts before all ports are open, because it would accept connections.
+        let mut opened = Vec::new();
+        for (listener, socket) in sockets {
+            let port = self
+                .serve(socket, listener)
+                .map_err(|error| fail(listener, error))?;
+            opened.push((listener.name.clone(), port));
         }
 
         state.checks = Arc::default();
@@ -392,166 +430,6 @@ impl Inner {
         Ok(())
     }
 
-    /// Receives the open connections of the previous process, and the responses to its in-flight
-    /// requests.
-    fn adopt_connections(&self, mut channel: Channel) {
-        let (mut count, mut later) = (0, BTreeMap::new());
-        loop {
-            match channel.receive_moving() {
-                Ok(Some(moving)) => {
-                    let is_connection = matches!(moving, Moving::Connection(_));
-                    count += u32::from(is_connection);
-                    self.adopt(moving, &mut later);
-                    if is_connection && channel.taken().is_err() {
-                        break;
-                    }
-                }
-                Ok(None) => break,
-                Err(error) => {
-                    tracing::warn!(%error, "hot upgrade: the previous process did not hand over all connections");
-                    break;
-                }
-            }
-        }
-        tracing::info!(
-            connections = count,
-            "hot upgrade: took over from the previous process"
-        );
-    }
-
-    /// Adopts a connection, or forwards a response that was pending when its connection was handed
-    /// over.
-    fn adopt(&self, moving: Moving, later: &mut Callers) {
-        match moving {
-            Moving::Connection(Moved {
-                address,
-                number,
-                mut connection,
-            }) => {
-                if number > 0 {
-                    let (answers, to_write) = mpsc::unbounded_channel();
-                    connection.answers = Some(LateAnswers { number, to_write });
-                    later.insert(number, answers);
-                }
-                let state = self.lock();
-                let mut ports = state.ports.values();
-                // Close the connection if its listener no longer exists. Adoption may fail if the
-                // caller has disconnected.
-                if let Some(port) = ports.find(|port| port.listener.address == address) {
-                    let _ = port.server.adopt(connection);
-                }
-            }
-            Moving::Answer(number, answer) => {
-                if let Some(answers) = later.get(&number) {
-                    let _ = answers.send(answer);
-                }
-            }
-            Moving::Answered(number) => drop(later.remove(&number)),
-            Moving::Answers(due) => {
-                let calls = due.calls.iter();
-                let callers =
-                    calls.filter_map(|call| Some((call.caller, later.get(&call.caller)?.clone())));
-                let callers = callers.collect();
-                self.workers.spawn(0, move || due.pass_on(callers));
-            }
-        }
-    }
-
-    /// Hands over the listening sockets and connections to a new process.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the new process does not accept them. This process then continues to serve.
-    fn hand_over(self: &Arc<Self>, mut channel: Channel) -> io::Result<()> {
-        let sockets = {
-            let state = self.lock();
-            let ports = state
-                .ports
-                .values()
-                .map(|port| (port.listener.address.clone(), &port.socket));
-            let pages = state
-                .pages
-                .iter()
-                .map(|(address, pages)| (Address::Tcp(*address), &pages.socket));
-            let sockets = ports
-                .chain(pages)
-                .map(|(address, socket)| Ok((address, socket.try_clone()?)));
-            sockets.collect::<io::Result<BTreeMap<_, _>>>()?
-        };
-        channel.offer_listeners(&sockets)?;
-
-        let (ports, snapshot) = {
-            let mut state = self.lock();
-            state.pages.clear();
-            (std::mem::take(&mut state.ports), state.snapshot.clone())
-        };
-        let (to, moving) = std::sync::mpsc::channel();
-        let within = snapshot.graceful_timeout;
-        for port in ports.into_values() {
-            let to = to.clone();
-            self.admin.spawn(0, move || release(port, within, to));
-        }
-        drop(to);
-        let mut until = Some(Instant::now() + within);
-        let (mut failure, mut later) = (None, Callers::new());
-        let mut due = Vec::new();
-        loop {
-            let left = |until: Instant| until.saturating_duration_since(Instant::now());
-            let next = match (due.pop(), &failure) {
-                (Some(next), _) => Ok(next),
-                (None, Some(_)) => moving.recv().map_err(|_| RecvTimeoutError::Disconnected),
-                (None, None) => moving.recv_timeout(until.map_or(LAST_ANSWERS, left)),
-            };
-            let next = match next {
-                Ok(next) => next,
-                Err(RecvTimeoutError::Disconnected) => break,
-                Err(RecvTimeoutError::Timeout) if until.take().is_some() => {
-                    due = self.take_calls();
-                    continue;
-                }
-                Err(RecvTimeoutError::Timeout) => break,
-            };
-            if failure.is_none() {
-                let sent = match &next {
-                    Moving::Connection(moved) => channel.send_connection(moved),
-                    Moving::Answer(number, answer) => channel.send_answer(*number, Some(answer)),
-                    Moving::Answered(number) => channel.send_answer(*number, None),
-                    Moving::Answers(due) => channel.send_due(due),
-                };
-                let Err(error) = sent else { continue };
-                // The new process has failed, so resume serving on the same sockets.
-                failure = Some(error);
-                let again = sockets
-                    .iter()
-                    .filter_map(|(a, socket)| Some((a.clone(), socket.try_clone().ok()?)));
-                self.lock().inherited = again.collect();
-                for problem in self.take_over(snapshot.clone()).err().unwrap_or_default() {
-                    tracing::error!("{problem}");
-                }
-            }
-            self.adopt(next, &mut later);
-        }
-        match failure {
-            Some(error) => Err(error),
-            None => channel.done(),
-        }
-    }
-
-    /// Collects the upstream connections that still have pending responses.
-    fn take_calls(&self) -> Vec<Moving> {
-        let (to, due) = std::sync::mpsc::channel();
-        for index in 0..self.workers.len() {
-            let to = to.clone();
-            self.workers.spawn(
-                index,
-                move || async move { Worker::current().move_calls(&to) },
-            );
-        }
-        drop(to);
-        // The timeout keeps a host that has stopped reading from blocking the handover.
-        std::iter::from_fn(|| due.recv_timeout(LAST_ANSWERS).ok()).collect()
-    }
-
     fn serve(&self, socket: Listening, listener: &Arc<Listener>) -> io::Result<Port> {
         let tls = listener.tls.as_ref();
         let options = ServerOptions {
@@ -580,64 +458,6 @@ impl Inner {
             server,
             tls: tls.map(|context| context.tls.clone()),
         })
-    }
-}
-
-/// Time to wait for the final responses at the end of a handover.
-const LAST_ANSWERS: Duration = Duration::from_secs(1);
-
-/// Releases a port's connections, and their pending responses, to the handover channel.
-async fn release(port: Port, within: Duration, to: Sender<Moving>) {
-    let (one, mut released) = mpsc::unbounded_channel();
-    let address = port.listener.address.clone();
-    drop(port.socket);
-    // Sending cannot fail, because the receiver reads until all senders are dropped.
-    let send = |mut connection: diwan_net::Released| {
-        let answers = connection.answers.take();
-        let number = answers.as_ref().map_or(0, |answers| answers.number);
-        let moved = Moved {
-            address: address.clone(),
-            number,
-            connection,
-        };
-        let _ = to.send(Moving::Connection(moved));
-        if let Some(mut answers) = answers {
-            let to = to.clone();
-            tokio::task::spawn_local(async move {
-                while let Some(answer) = answers.to_write.recv().await {
-                    let _ = to.send(Moving::Answer(number, answer));
-                }
-                let _ = to.send(Moving::Answered(number));
-            });
-        }
-    };
-    let mut releasing = pin!(port.server.release(one, within));
-    loop {
-        tokio::select! {
-            () = releasing.as_mut() => break,
-            Some(connection) = released.recv() => send(connection),
-        }
-    }
-    while let Ok(connection) = released.try_recv() {
-        send(connection);
-    }
-}
-
-/// Waits for a new process and returns after a successful handover.
-fn offer_upgrade(inner: &Weak<Inner>, listener: &UnixListener) {
-    for stream in listener.incoming() {
-        let Some(inner) = inner.upgrade() else { return };
-        let Ok(stream) = stream else { continue };
-        tracing::info!("hot upgrade: a new process requested a handover");
-        match inner.hand_over(Channel::new(stream)) {
-            Ok(()) => {
-                inner.replaced.send_replace(true);
-                return;
-            }
-            Err(error) => {
-                tracing::error!(%error, "hot upgrade failed; this process continues to serve")
-            }
-        }
     }
 }
 
@@ -678,14 +498,4 @@ fn wanted_pages(snapshot: &Snapshot) -> Vec<(SocketAddr, Pages)> {
         (address, Pages::Prometheus(prometheus.endpoint.clone()))
     });
     admin.into_iter().chain(prometheus).collect()
-}
-
-fn problem(file: &str, text: String) -> Diagnostic {
-    Diagnostic {
-        file: file.to_owned(),
-        line: 1,
-        path: String::new(),
-        text,
-        fatal: true,
-    }
 }

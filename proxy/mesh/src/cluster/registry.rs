@@ -1,0 +1,196 @@
+//! The registries from which clusters get their hosts, and the clients for them.
+
+use std::collections::HashMap;
+use std::error::Error;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use diwan_nacos_client::{Key, NacosClient, NacosOptions};
+use diwan_rpc::client::Discovery as _;
+use diwan_rpc::registry::{DubboOptions, DubboRegistry, RegistryClient, RegistryOptions, Servers};
+
+use super::subscription::{Layout, ServiceName, Subscription};
+use crate::config::{Origin, Section, read_address, read_file};
+use crate::saved::StateDirectory;
+
+const APPLICATION: &str = "diwan-mesh";
+
+/// The entry of type `registry` in `extends`. Its clients start on first use, so that validating a
+/// configuration opens no connection.
+#[derive(Default)]
+pub(crate) struct Registry {
+    /// HTTP addresses from which SOFARegistry's server list is fetched.
+    pub(super) addresses: Vec<String>,
+    pub(super) nacos: Option<NacosOptions>,
+    /// The directory in which host lists are saved.
+    pub(super) state: Option<StateDirectory>,
+    /// Listen address for local applications that have no registry client of their own.
+    pub(crate) applications: Option<SocketAddr>,
+    client: OnceLock<Option<RegistryClient>>,
+    /// A client of Nacos serves one namespace.
+    nacos_clients: Mutex<HashMap<String, NacosClient>>,
+}
+
+impl fmt::Debug for Registry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} {:?}", self.addresses, self.nacos)
+    }
+}
+
+impl Registry {
+    /// Reads MOSN's section for extensions. An unchanged registry keeps its connections.
+    pub(crate) fn read(
+        root: &Section<'_>,
+        origin: &Origin,
+        before: Option<&Arc<Self>>,
+    ) -> Arc<Self> {
+        let upgrade_directory = root.text("uds_dir").map(|path| StateDirectory(path.into()));
+        let mut registry = Self {
+            nacos: origin.nodes.clone(),
+            state: origin.state.clone().or(upgrade_directory),
+            ..Self::default()
+        };
+
+        for extension in root.sections("extends") {
+            let kind = extension.text("type").unwrap_or_default();
+            match extension.section_or_empty("config") {
+                Some(config) if kind == "registry" => registry.read_settings(&config),
+                _ => extension.warn(
+                    "type",
+                    format!("{kind:?} has no effect: only registry is supported"),
+                ),
+            }
+        }
+
+        let is_same = |old: &&Arc<Self>| {
+            old.addresses == registry.addresses
+                && old.nacos == registry.nacos
+                && old.state == registry.state
+        };
+        before
+            .filter(is_same)
+            .cloned()
+            .unwrap_or_else(|| Arc::new(registry))
+    }
+
+    fn read_settings(&mut self, config: &Section<'_>) {
+        self.addresses = config
+            .strings("addresses")
+            .into_iter()
+            .map(str::to_owned)
+            .collect();
+        if self.addresses.is_empty() && (!config.has("nacos") || config.has("applications")) {
+            config.error(
+                "addresses",
+                "is missing: expected the HOST:PORT of the registry's HTTP endpoint",
+            );
+        }
+
+        self.applications = config
+            .text("applications")
+            .and_then(|text| read_address(config, "applications", text));
+        if self
+            .applications
+            .is_some_and(|address| !address.ip().is_loopback())
+        {
+            config.error(
+                "applications",
+                "must be a loopback address, such as 127.0.0.1:13330",
+            );
+        }
+
+        if let Some(url) = config.text("nacos") {
+            let login = read_login(config);
+            match url.parse() {
+                Ok(options) => {
+                    let options = self.nacos.insert(options);
+                    options.application = APPLICATION.to_owned();
+                    options.login = login;
+                }
+                Err(error) => config.error("nacos", format!("{error}")),
+            }
+        }
+    }
+
+    /// Returns the client of SOFARegistry.
+    pub(crate) fn client(&self) -> Option<&RegistryClient> {
+        let client = self.client.get_or_init(|| {
+            let options = RegistryOptions {
+                app: Some(APPLICATION.to_owned()),
+                ..RegistryOptions::new(Servers::Ask(self.addresses.clone()))
+            };
+            let started = RegistryClient::start(options);
+            started
+                .map_err(|error| tracing::error!(%error, "failed to start the registry client"))
+                .ok()
+        });
+        client.as_ref()
+    }
+
+    fn nacos_client(&self, namespace: &str) -> Result<NacosClient, Box<dyn Error>> {
+        let mut clients = self
+            .nacos_clients
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if let Some(client) = clients.get(namespace) {
+            return Ok(client.clone());
+        }
+
+        let mut options = self.nacos.clone().ok_or("no Nacos server is configured")?;
+        // Nacos 2 keeps the configurations of `public`, such as Dubbo's mappings, under the empty name.
+        options.namespace = if namespace == "public" { "" } else { namespace }.to_owned();
+        let client = NacosClient::start(options)?;
+        clients.insert(namespace.to_owned(), client.clone());
+        Ok(client)
+    }
+
+    pub(super) fn subscribe(&self, service: &ServiceName) -> Result<Subscription, Box<dyn Error>> {
+        Ok(match service.layout {
+            Layout::SofaRegistry => {
+                let client = self.client().ok_or("the registry client has not started")?;
+                Subscription::Providers(client.subscribe(&service.name))
+            }
+            Layout::Nacos | Layout::SofaInNacos => {
+                let key = Key::new(&service.group, service.name_in_nacos());
+                let mut instances = self
+                    .nacos_client(&service.namespace)?
+                    .subscribe_service(key);
+                instances.mark_changed();
+                Subscription::Instances(instances)
+            }
+            Layout::Dubbo(_) => {
+                let options = DubboOptions {
+                    group: service.group.clone(),
+                    ..DubboOptions::new(APPLICATION)
+                };
+                let registry =
+                    DubboRegistry::nacos(&self.nacos_client(&service.namespace)?, options)?;
+                Subscription::Providers(registry.subscribe(&service.name))
+            }
+        })
+    }
+}
+
+fn read_login(config: &Section<'_>) -> Option<(String, String)> {
+    let user = config.text("user")?;
+    let file = config.required("password_file")?;
+    let password = read_password(file)
+        .map_err(|error| config.error("password_file", format!("{file}: {error}")));
+    Some((user.to_owned(), password.ok()?))
+}
+
+/// Returns the first line of a file, without a byte order mark.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read or is not UTF-8.
+pub fn read_password(file: &str) -> std::io::Result<String> {
+    let text = String::from_utf8(read_file(file)?).map_err(std::io::Error::other)?;
+    Ok(text
+        .trim_start_matches('\u{feff}')
+        .lines()
+        .next()
+        .unwrap_or_default()
+        .to_owned())
+}

@@ -1,0 +1,229 @@
+//! The name of a service in each kind of registry, and the conversion of its entries to hosts.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use diwan_nacos_client::Instance;
+use diwan_rpc::Binding;
+use diwan_rpc::client::Provider;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::{Metadata, Registry};
+use crate::config::Section;
+
+/// Interval at which a list is converted again, because warm-up periods end and names move.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// Larger weights are scaled down, because the round-robin schedule grows with their sum.
+const WEIGHT_MAX: u32 = 1000;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct ServiceName {
+    pub(super) layout: Layout,
+    pub(super) namespace: String,
+    pub(super) group: String,
+    /// Empty if each call names its service.
+    pub(super) name: String,
+}
+
+/// The way in which a framework registers its servers.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Layout {
+    SofaRegistry,
+    SofaInNacos,
+    /// The instances of a name, as Spring Cloud registers them.
+    Nacos,
+    /// The providers of an interface with this binding, at both of Dubbo's levels.
+    Dubbo(Binding),
+}
+
+impl ServiceName {
+    pub(super) fn read(section: &Section<'_>, registry: &Registry) -> Option<Self> {
+        let namespace = section.text("namespace");
+        let group = section.text("group");
+        let uses_sofa_registry = !registry.addresses.is_empty() && namespace.or(group).is_none();
+
+        let layout = match section.text("discovery") {
+            None | Some("sofarpc") if uses_sofa_registry => Layout::SofaRegistry,
+            Some("sofarpc") => Layout::SofaInNacos,
+            None | Some("nacos") => Layout::Nacos,
+            Some("dubbo") => Layout::Dubbo(Binding::Dubbo),
+            Some("triple") => Layout::Dubbo(Binding::Triple),
+            Some(_) => {
+                section.error("discovery", "expected nacos, sofarpc, dubbo or triple");
+                return None;
+            }
+        };
+        if layout != Layout::SofaRegistry && registry.nacos.is_none() {
+            section.error("type", "needs a registry: add an entry of type registry with `nacos` or `addresses` to `extends`, or use --node");
+        }
+
+        let name = match layout {
+            Layout::SofaRegistry | Layout::SofaInNacos => section.text("service"),
+            Layout::Nacos | Layout::Dubbo(_) => section.required("service"),
+        };
+        if layout == Layout::SofaRegistry
+            && name.is_some_and(|name| !name.contains(':'))
+            && !section.has("discovery")
+        {
+            section.warn("service", "is not a SOFARPC name with a version: set `discovery` to nacos, dubbo, triple or sofarpc");
+        }
+
+        let own_namespace = registry
+            .nacos
+            .as_ref()
+            .map(|nacos| &*nacos.namespace)
+            .filter(|name| !name.is_empty());
+        let default_namespace = if layout == Layout::SofaInNacos {
+            "sofa-rpc"
+        } else {
+            "public"
+        };
+        Some(Self {
+            layout,
+            namespace: namespace
+                .or(own_namespace)
+                .unwrap_or(default_namespace)
+                .to_owned(),
+            group: group.unwrap_or("DEFAULT_GROUP").to_owned(),
+            name: name.unwrap_or_default().to_owned(),
+        })
+    }
+
+    /// Returns the Nacos name. SOFARPC omits the version from it
+    /// (`sofastack/sofa-rpc:registry/registry-nacos/.../NacosRegistryHelper.java`).
+    pub(super) fn name_in_nacos(&self) -> String {
+        if self.layout != Layout::SofaInNacos {
+            return self.name.clone();
+        }
+
+        let mut parts = self.name.splitn(3, ':');
+        let parts = [parts.next(), parts.nth(1), Some("DEFAULT")];
+        Vec::from_iter(parts.into_iter().flatten()).join(":")
+    }
+
+    /// Returns the key under which the hosts are saved. It must be the same in later releases.
+    pub(super) fn state_key(&self) -> String {
+        let layout = match self.layout {
+            Layout::SofaRegistry | Layout::SofaInNacos => "sofarpc",
+            Layout::Nacos => "nacos",
+            Layout::Dubbo(binding) => binding.scheme(),
+        };
+        ["hosts", layout, &self.namespace, &self.group, &self.name].join("\n")
+    }
+}
+
+/// A host that a registry lists.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct ListedHost {
+    pub(super) name: String,
+    pub(super) address: SocketAddr,
+    pub(super) weight: u32,
+    pub(super) metadata: Metadata,
+}
+
+pub(super) enum Subscription {
+    Providers(watch::Receiver<Arc<[Provider]>>),
+    Instances(watch::Receiver<Option<Arc<[Instance]>>>),
+}
+
+impl Subscription {
+    /// Waits until the registry has sent a new list.
+    pub(super) async fn changed(&mut self) {
+        let is_open = match self {
+            Self::Providers(list) => list.changed().await.is_ok(),
+            Self::Instances(list) => {
+                list.changed().await.is_ok() && list.wait_for(Option::is_some).await.is_ok()
+            }
+        };
+        if !is_open {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    pub(super) async fn changed_or_outdated(&mut self) {
+        let _ = tokio::time::timeout(REFRESH_INTERVAL, self.changed()).await;
+    }
+
+    /// Returns the hosts that may receive requests. A name that does not resolve keeps the address
+    /// that it has in `before`.
+    pub(super) async fn hosts(&self, layout: Layout, before: &[ListedHost]) -> Vec<ListedHost> {
+        let mut hosts = Vec::new();
+        match self {
+            Self::Providers(list) => hosts.extend(
+                list.borrow()
+                    .iter()
+                    .filter_map(|provider| from_provider(provider, layout)),
+            ),
+            Self::Instances(list) => {
+                let instances = list.borrow().clone().unwrap_or_default();
+                for instance in instances.iter().filter(|it| it.healthy && it.enabled) {
+                    hosts.extend(from_instance(instance, layout, before).await);
+                }
+            }
+        }
+
+        hosts.retain(|host| host.weight > 0);
+        let divisor = hosts
+            .iter()
+            .map(|host| host.weight.div_ceil(WEIGHT_MAX))
+            .max()
+            .unwrap_or(1);
+        hosts
+            .iter_mut()
+            .for_each(|host| host.weight = host.weight.div_ceil(divisor));
+        hosts
+    }
+}
+
+fn from_provider(provider: &Provider, layout: Layout) -> Option<ListedHost> {
+    let weight = match layout {
+        Layout::Dubbo(binding) if provider.binding() != binding => return None,
+        // Dubbo's weight grows continuously during a warm-up, and each change would reconnect.
+        Layout::Dubbo(_) => provider.weight,
+        _ => provider.weight_at(SystemTime::now()),
+    };
+
+    Some(ListedHost {
+        name: provider.host.clone(),
+        address: provider.addr,
+        weight,
+        metadata: provider.attributes.clone(),
+    })
+}
+
+async fn from_instance(
+    instance: &Instance,
+    layout: Layout,
+    before: &[ListedHost],
+) -> Option<ListedHost> {
+    let resolved =
+        tokio::net::lookup_host((instance.ip.trim_matches(['[', ']']), instance.port)).await;
+    let previous = || {
+        before
+            .iter()
+            .find(|host| host.name == instance.ip)
+            .map(|host| (host.address.ip(), instance.port).into())
+    };
+    let address = resolved.ok().and_then(Iterator::min).or_else(previous)?;
+
+    let entries = instance.metadata.iter();
+    let metadata: Metadata = entries
+        .filter_map(|(key, value)| Some((key.clone(), value.clone()?)))
+        .collect();
+
+    // Nacos' default weight of 1 corresponds to SOFARPC's default of 100.
+    let own_weight = metadata
+        .get("weight")
+        .filter(|_| layout == Layout::SofaInNacos && instance.weight == 1.0);
+    let weight = own_weight
+        .and_then(|text| text.parse().ok())
+        .unwrap_or((instance.weight * 100.0).ceil() as u32);
+    Some(ListedHost {
+        name: instance.ip.clone(),
+        address,
+        weight,
+        metadata,
+    })
+}

@@ -1,0 +1,219 @@
+//! Runs a proxy with the file that its group has in the nodes' configuration store.
+
+mod status;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use diwan_admin::proxies::{CONFIG_GROUP, data_id};
+use diwan_nacos_client::{ConfigContent, Key, NacosClient, NacosError, NacosOptions};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use self::status::Reporter;
+use crate::saved::StateDirectory;
+use crate::{Diagnostic, Mesh, Origin};
+
+/// Time for which a starting proxy waits for a node before it uses its saved file.
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+const FIRST_LIST_TIMEOUT: Duration = Duration::from_millis(300);
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval at which a rejected file is tried again. A port or a certificate may have become available.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The connection of a proxy to the nodes that manage it.
+pub struct Manager {
+    origin: Origin,
+    state: StateDirectory,
+    state_key: String,
+    published: watch::Receiver<Option<ConfigContent>>,
+    accepted: Option<Accepted>,
+    rejected: Option<Rejected>,
+    reporter: Reporter,
+}
+
+struct Accepted {
+    content: Arc<str>,
+    warnings: Vec<Diagnostic>,
+    is_saved: bool,
+}
+
+struct Rejected {
+    content: Arc<str>,
+    errors: Vec<Diagnostic>,
+    retry_at: Instant,
+}
+
+impl Manager {
+    /// Starts connecting to `nodes`, whose `application` is the proxy's name. The last accepted file
+    /// and the host lists are saved in the directory `state`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client cannot be started.
+    pub fn connect(nodes: NacosOptions, group: &str, state: PathBuf) -> Result<Self, NacosError> {
+        let client = NacosClient::start(nodes.clone())?;
+        let key = Key::new(CONFIG_GROUP, data_id(group));
+        let state = StateDirectory(state);
+
+        Ok(Self {
+            state_key: ["file", &nodes.namespace, group].join("\n"),
+            origin: Origin {
+                state: Some(state.clone()),
+                ..Origin::new(&key.to_string(), Some(nodes))
+            },
+            state,
+            published: client.subscribe_config(key),
+            accepted: None,
+            rejected: None,
+            reporter: Reporter::new(client, group),
+        })
+    }
+
+    /// Starts the proxy with the published file, or else with the saved one. Waits while there is
+    /// no valid file.
+    pub async fn start(&mut self) -> Mesh {
+        let _ = timeout(NODE_TIMEOUT, self.published.wait_for(Option::is_some)).await;
+        let saved: Option<Arc<str>> = self.state.load::<String>(&self.state_key).map(Arc::from);
+
+        loop {
+            if let Some(content) = self.untried_content() {
+                match self.start_with(&content) {
+                    Ok(mesh) => return mesh,
+                    Err(errors) => self.reject(content, errors),
+                }
+            }
+
+            match saved.as_ref().map(|content| self.start_with(content)) {
+                Some(Ok(mesh)) => {
+                    tracing::warn!(
+                        file = self.origin.file,
+                        "no node has sent a valid file; using the saved one"
+                    );
+                    return mesh;
+                }
+                Some(Err(errors)) => errors.iter().for_each(Diagnostic::log),
+                None => tracing::warn!(
+                    file = self.origin.file,
+                    "waiting for a valid file from a node"
+                ),
+            }
+            self.report_and_wait(None).await;
+        }
+    }
+
+    /// Applies each published file, and reports the proxy's status. It never returns.
+    pub async fn follow(&mut self, mesh: &Mesh) {
+        loop {
+            if let Some(content) = self.untried_content() {
+                match mesh.inner.reload(Some(content.clone())) {
+                    Ok(warnings) => self.accept(content, warnings),
+                    Err(errors) => self.reject(content, errors),
+                }
+            }
+
+            // A new cluster is not reported as empty only because its first list is in flight.
+            let deadline = Instant::now() + FIRST_LIST_TIMEOUT;
+            for cluster in mesh.inner.snapshot().clusters.values() {
+                cluster.known(deadline - Instant::now()).await;
+            }
+            self.report_and_wait(Some(mesh)).await;
+        }
+    }
+
+    fn start_with(&mut self, content: &Arc<str>) -> Result<Mesh, Vec<Diagnostic>> {
+        let (mesh, warnings) = Mesh::start(Origin {
+            content: Some(content.clone()),
+            ..self.origin.clone()
+        })?;
+        self.accept(content.clone(), warnings);
+        Ok(mesh)
+    }
+
+    /// Returns the published file, unless it is running or was recently rejected.
+    fn untried_content(&mut self) -> Option<Arc<str>> {
+        let published = self.published.borrow_and_update().clone().flatten();
+        self.rejected.take_if(|rejected| {
+            Some(&rejected.content) != published.as_ref() || rejected.retry_at <= Instant::now()
+        });
+
+        let running = self.accepted.as_ref().map(|accepted| &accepted.content);
+        published.filter(|content| self.rejected.is_none() && Some(content) != running)
+    }
+
+    fn accept(&mut self, content: Arc<str>, warnings: Vec<Diagnostic>) {
+        warnings.iter().for_each(Diagnostic::log);
+        self.accepted = Some(Accepted {
+            content,
+            warnings,
+            is_saved: false,
+        });
+    }
+
+    fn reject(&mut self, content: Arc<str>, mut errors: Vec<Diagnostic>) {
+        errors.retain(|error| error.fatal);
+        errors.iter().for_each(Diagnostic::log);
+        self.rejected = Some(Rejected {
+            content,
+            errors,
+            retry_at: Instant::now() + RETRY_INTERVAL,
+        });
+    }
+
+    async fn report_and_wait(&mut self, mesh: Option<&Mesh>) {
+        // The report follows the save, so that a reported version survives a restart.
+        let mut problems = Vec::new();
+        if let Some(accepted) = self.accepted.as_mut().filter(|accepted| !accepted.is_saved) {
+            match self
+                .state
+                .save(&self.state_key, accepted.content.to_string())
+                .await
+            {
+                Ok(()) => accepted.is_saved = true,
+                Err(error) => problems.push(format!(
+                    "cannot save the file in {}: {error}",
+                    self.state.0.display()
+                )),
+            }
+        }
+        problems
+            .iter()
+            .for_each(|problem| tracing::error!("{problem}"));
+
+        match &*self.published.borrow() {
+            None => problems.push(format!(
+                "cannot read {}: check the user's permissions",
+                self.origin.file
+            )),
+            Some(None) => problems.push(format!("{} does not exist", self.origin.file)),
+            Some(Some(_)) => {}
+        }
+        let errors = self.rejected.as_ref().map(|rejected| &rejected.errors);
+        let warnings = self.accepted.as_ref().map(|accepted| &accepted.warnings);
+        problems.extend(
+            errors
+                .or(warnings)
+                .into_iter()
+                .flatten()
+                .map(ToString::to_string),
+        );
+
+        let mut status = mesh
+            .map(|mesh| status::describe_traffic(&mesh.inner.snapshot()))
+            .unwrap_or_default();
+        let checksum = |content: &str| format!("{:x}", md5::compute(content));
+        status.accepted = self
+            .accepted
+            .as_ref()
+            .map(|accepted| checksum(&accepted.content));
+        status.rejected = self
+            .rejected
+            .as_ref()
+            .map(|rejected| checksum(&rejected.content));
+        status.problems.splice(..0, problems);
+        self.reporter.send(status).await;
+
+        let _ = timeout(REPORT_INTERVAL, self.published.changed()).await;
+    }
+}
