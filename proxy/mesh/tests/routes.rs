@@ -187,7 +187,7 @@ async fn added_headers_append_by_default_and_resolve_variables() {
 }
 
 #[tokio::test]
-async fn the_host_gets_the_original_path_unless_the_route_rewrites_it() {
+async fn the_host_gets_the_checked_path_unless_the_route_rewrites_it() {
     let to = |conditions: Value, key: &str, rewrite: Value| json!({ "match": conditions, "route": { "cluster_name": "app", key: rewrite } });
     let routes = [
         to(json!({ "prefix": "/api" }), "prefix_rewrite", "/v1".into()),
@@ -202,7 +202,7 @@ async fn the_host_gets_the_original_path_unless_the_route_rewrites_it() {
     let web =
         Web::start(&json!({ "clusters": [cluster("app", &[app().await])], "routes": routes }));
     for (sent, expected) in [
-        ("//a/%2e/b%2Fc?q=%20", "//a/%2e/b%2Fc?q=%20"),
+        ("//a/%2e/b%2Fc?q=%20", "/a/b%2Fc?q=%20"),
         ("/api/a%2Fb?q", "/v1/a%2Fb?q"),
         ("//api/x/../a%20b", "/v1/a%20b"),
         ("/api/../api/a", "/v1/a"),
@@ -334,12 +334,12 @@ fn check_names_what_it_ignores() {
             json!({ "routes": [found(&json!({ "variables": [{ "name": "nope", "value": "1" }] }), "")] }),
             "unknown variable",
         ),
-        (
-            json!({ "routes": [{ "direct_response": {}, "per_filter_config": { "ip_access": {} } }] }),
-            "runs before routing",
-        ),
     ] {
         let warnings = check(&setup).unwrap();
         assert!(warnings.contains(message), "{warnings}");
     }
+
+    let restricted = json!({ "direct_response": {}, "per_filter_config": { "ip_access": {} } });
+    let error = check(&json!({ "routes": [restricted] })).unwrap_err();
+    assert!(error.contains("runs before routing"), "{error}");
 }

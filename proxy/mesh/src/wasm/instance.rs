@@ -22,8 +22,6 @@ use crate::worker::Worker;
 
 /// Maximum number of instances that were replaced at their memory limit and still have requests.
 const RETIRED_MAX: usize = 4;
-/// Additional fuel for each byte of a body that a callback is given.
-pub(super) const FUEL_PER_BYTE: u64 = 50;
 
 /// The current instance of each plugin. An instance that is replaced lives on until its last request
 /// has ended.
@@ -159,11 +157,11 @@ impl Instance {
         context: u32,
         callback: Callback,
         arguments: [u32; 5],
-        extra_fuel: u64,
+        body_bytes: u64,
     ) -> Result<Option<i32>, Trapped> {
         let mut sandbox = self.sandbox.borrow_mut();
         sandbox.host().context = context;
-        let result = sandbox.call(callback, arguments, extra_fuel);
+        let result = sandbox.call(callback, arguments, body_bytes);
         let host = sandbox.host();
         let effects = std::mem::take(&mut host.effects);
         let result = result.map_err(|problem| {
@@ -245,7 +243,7 @@ async fn call_out(instance: Weak<Instance>, token: u32, context: u32, callout: C
         context,
         Callback::CalloutResponse,
         [root, token, headers, body, trailers],
-        u64::from(body) * FUEL_PER_BYTE,
+        u64::from(body),
     );
     instance.host(|host| host.callout_response = WholeResponse::default());
 }

@@ -6,6 +6,7 @@
 //! that traps. `abi` and `wasi` are the functions that the module imports, and `host` is their state.
 
 mod abi;
+mod fuel;
 mod globals;
 mod host;
 mod http;

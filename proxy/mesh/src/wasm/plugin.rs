@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use wasmi::{CompilationMode, Config, Engine, ExternType, Linker, Module};
 
+use super::fuel::Fuel;
 use super::host::Host;
 use super::sandbox::{self, Data, Sandbox};
 use super::{abi, globals, wasi};
@@ -14,7 +15,6 @@ use crate::cluster::Clusters;
 use crate::config::{Section, Value, read_file, to_json};
 use crate::headers::Headers;
 
-const FUEL_DEFAULT: u64 = 20_000_000;
 const MEMORY_MIB_DEFAULT: usize = 64;
 const ABI_VERSIONS: [&str; 3] = [
     "proxy_abi_version_0_2_1",
@@ -28,8 +28,7 @@ pub(super) struct Program {
     pub(super) name: String,
     pub(super) module: Module,
     pub(super) linker: Linker<Data>,
-    /// The fuel of one callback. An instruction costs about one unit.
-    pub(super) fuel: u64,
+    pub(super) fuel: Fuel,
     pub(super) memory_bytes_max: usize,
     pub(super) configuration: Vec<u8>,
 }
@@ -153,10 +152,7 @@ impl Program {
         outer.not_needed(&["instance_num"]);
         let section = outer.section_or_empty("vm_config")?;
         section.not_needed(&["engine", "cpu", "mem"]);
-        let fuel = section
-            .number("fuel")
-            .filter(|fuel| *fuel > 0)
-            .unwrap_or(FUEL_DEFAULT);
+        let fuel = section.number("fuel").filter(|fuel| *fuel > 0);
         let memory_mib = section
             .number::<u16>("memory_mib")
             .filter(|mib| *mib > 0)
@@ -166,9 +162,9 @@ impl Program {
             section.text("vm_id"),
         );
         let path = section.required("path")?;
-        let compiled = read_file(path)
-            .map_err(|error| error.to_string())
-            .and_then(|bytes| compile(&bytes));
+        let bytes = read_file(path).map_err(|error| error.to_string());
+        let fuel = Fuel::for_module(bytes.as_deref().unwrap_or_default(), fuel);
+        let compiled = bytes.and_then(|bytes| compile(&bytes));
         let linked = compiled.and_then(|module| Ok((link(&module, &section)?, module)));
         let (linker, module) = linked
             .map_err(|problem| section.error("path", format!("{path}: {problem}")))

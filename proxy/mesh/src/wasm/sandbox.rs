@@ -22,8 +22,6 @@ const JOURNAL_BYTES: usize = 1 << 20;
 const JOURNAL_FUEL: u64 = 30_000_000;
 /// Fuel for the call of a host function, besides one unit for each byte that it transfers.
 const HOST_CALL_FUEL: u64 = 500;
-/// Start-up callbacks get this multiple of the usual fuel.
-const START_FUEL_FACTOR: u64 = 50;
 const TABLE_ELEMENTS_MAX: usize = 1 << 20;
 const ARGUMENTS_MAX: usize = 12;
 
@@ -305,7 +303,7 @@ impl Guest {
         };
         let mut store = Store::new(program.module.engine(), data);
         store.limiter(|data| &mut data.limits);
-        store.set_fuel(program.fuel.saturating_mul(START_FUEL_FACTOR))?;
+        store.set_fuel(program.fuel.for_start())?;
         let instance = program
             .linker
             .instantiate_and_start(&mut store, &program.module)?;
@@ -429,13 +427,13 @@ impl Sandbox {
         self.is_broken || self.is_exhausted
     }
 
-    /// Runs a callback with `extra_fuel` beyond the configured amount. If it fails, the module is in
+    /// Runs a callback that is given a body of `body_bytes`. If it fails, the module is in
     /// its earlier state again, and the error describes the failure.
     pub(super) fn call(
         &mut self,
         callback: Callback,
         arguments: [u32; 5],
-        extra_fuel: u64,
+        body_bytes: u64,
     ) -> Result<Option<i32>, String> {
         if self.is_broken {
             return Err("the instance has failed".to_owned());
@@ -447,7 +445,7 @@ impl Sandbox {
             .plugin
             .program
             .fuel
-            .saturating_add(extra_fuel);
+            .for_callback(body_bytes);
         let steps = &mut store.data_mut().journal.steps;
         let good_steps = steps.len();
         steps.push(Step::Call(callback, arguments));

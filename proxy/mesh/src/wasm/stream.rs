@@ -11,7 +11,7 @@ use tokio::time::{Sleep, sleep, timeout};
 
 use super::abi::BODY_BYTES_MAX;
 use super::host::{Message, Side, StreamState};
-use super::instance::{FUEL_PER_BYTE, Instance};
+use super::instance::Instance;
 use super::sandbox::Callback;
 use crate::cluster::{Cluster, Host};
 use crate::failure::{Cause, Failure};
@@ -58,7 +58,7 @@ impl Stream {
         callbacks: [Callback; 2],
         size: usize,
         is_last: bool,
-        extra_fuel: u64,
+        body_bytes: u64,
     ) {
         let is_skipped = self.state(|state| state.has_trapped || state.failure.is_some());
         self.message(side, |message| message.may_continue = false);
@@ -67,7 +67,7 @@ impl Stream {
                 self.id,
                 callbacks[side as usize],
                 [self.id, size as u32, is_last.into(), 0, 0],
-                extra_fuel,
+                body_bytes,
             )
         };
         if is_skipped || matches!(call(), Ok(None | Some(0))) {
@@ -231,7 +231,7 @@ impl FilteredBody {
             [Callback::RequestBody, Callback::ResponseBody],
             size,
             is_last,
-            size as u64 * FUEL_PER_BYTE,
+            size as u64,
         );
         Ok(())
     }
