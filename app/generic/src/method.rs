@@ -4,7 +4,7 @@
 //! to try other signatures that fit the arguments. The signature that matches is cached.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, PoisonError};
 
 use diwan_hessian::{Throwable, Value};
@@ -22,6 +22,8 @@ const UNREAD_MAX: usize = 16;
 /// tried for each count.
 const FILLED_MAX: usize = 2;
 const FILLED_ASKED_MAX: usize = 100;
+/// Maximum number of fields that are tried as doubles separately. Further fields follow the last one.
+const DOUBLE_FIELDS_MAX: usize = 5;
 /// Maximum number of cached signatures per method name and argument count.
 const OVERLOADS_MAX: usize = 8;
 /// Maximum number of cached methods.
@@ -130,10 +132,13 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
                 continue;
             }
             let mut result = attempt(signature.clone(), values).await;
-            if result.as_ref().is_err_and(is_undecodable_for_dubbo)
-                && let Some(values) = self.values_with_doubles(&types)
-            {
-                result = attempt(signature.clone(), values).await;
+            if result.as_ref().is_err_and(is_undecodable_for_dubbo) {
+                for values in self.alternatives_with_doubles(&types) {
+                    result = attempt(signature.clone(), values).await;
+                    if !result.as_ref().is_err_and(is_undecodable_for_dubbo) {
+                        break;
+                    }
+                }
             }
             match result {
                 Err(error) if is_no_method(&error) => {
@@ -181,17 +186,38 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
         })
     }
 
-    /// Returns the arguments with doubles in place of decimals such as 19.90, if that makes a
-    /// difference. A field whose type is unknown may be a `double`.
-    fn values_with_doubles(&self, types: &[String]) -> Option<Vec<Value<'static>>> {
-        let (_, exact) = self.values(types, Cow::Borrowed).ok()?;
-        let relax = |argument: &Json| match guess(argument) {
-            Guess::Said(class) if class == "java.math.BigDecimal" => argument.clone(),
-            _ => with_doubles(argument),
-        };
+    /// Returns the arguments with doubles in place of decimals such as 19.90, because a field whose
+    /// type is unknown may be a `double`. Fewer doubles come first, so that a `BigDecimal` next to
+    /// them keeps its scale.
+    fn alternatives_with_doubles(&self, types: &[String]) -> Vec<Vec<Value<'static>>> {
+        let mut fields = BTreeSet::new();
+        for argument in self.arguments {
+            with_doubles(argument.as_ref(), &mut |name| {
+                fields.insert(name.to_owned())
+            });
+        }
+        let mut selections: Vec<u32> = (0..1 << fields.len().min(DOUBLE_FIELDS_MAX)).collect();
+        selections.sort_by_key(|selection| selection.count_ones());
 
-        let (_, relaxed) = self.values(types, |it| Cow::Owned(relax(it))).ok()?;
-        (relaxed != exact).then_some(relaxed)
+        let mut alternatives = Vec::new();
+        for selection in selections {
+            let is_selected = |name: &str| {
+                let index = fields.iter().position(|field| field == name);
+                index.is_some_and(|index| selection >> index.min(DOUBLE_FIELDS_MAX - 1) & 1 == 1)
+            };
+            let relax = |argument: &Json| match guess(argument) {
+                Guess::Said(class) if class == "java.math.BigDecimal" => argument.clone(),
+                _ => with_doubles(argument, &mut &is_selected),
+            };
+            if let Ok((_, values)) = self.values(types, |it| Cow::Owned(relax(it)))
+                && !alternatives.contains(&values)
+            {
+                alternatives.push(values);
+            }
+        }
+
+        // The first one has no doubles, and has been sent already.
+        alternatives.into_iter().skip(1).collect()
     }
 
     fn values<'j>(

@@ -128,7 +128,7 @@ impl Gateway {
             if is_exact_number(json) {
                 json.clone()
             } else {
-                with_doubles(json)
+                with_doubles(json, &mut |_| true)
             }
         };
         let relaxed: Vec<_> = arguments.iter().map(relax).collect();

@@ -95,16 +95,27 @@ fn marker_of(number: &str) -> Option<&'static str> {
 }
 
 /// Replaces each `$decimal` by a double if that changes only its notation, as from 19.90 to 19.9.
-pub fn with_doubles(json: &Json) -> Json {
+///
+/// `is_double` selects the numbers by the name of their field.
+pub fn with_doubles(json: &Json, is_double: &mut dyn FnMut(&str) -> bool) -> Json {
+    field_with_doubles("", json, is_double)
+}
+
+fn field_with_doubles(name: &str, json: &Json, is_double: &mut dyn FnMut(&str) -> bool) -> Json {
     match json {
-        Json::Array(items) => items.iter().map(with_doubles).collect(),
+        Json::Array(items) => items
+            .iter()
+            .map(|item| field_with_doubles(name, item, is_double))
+            .collect(),
         Json::Object(fields) => match marker_in(fields) {
             Some(("$decimal", Json::String(text))) => {
-                as_double(text).map_or_else(|| json.clone(), Json::from)
+                let double = as_double(text).filter(|_| is_double(name));
+                double.map_or_else(|| json.clone(), Json::from)
             }
             _ => {
                 let fields = fields.iter();
-                let fields = fields.map(|(key, value)| (key.clone(), with_doubles(value)));
+                let fields = fields
+                    .map(|(key, value)| (key.clone(), field_with_doubles(key, value, is_double)));
                 Json::Object(fields.collect())
             }
         },
@@ -148,7 +159,8 @@ mod tests {
     fn a_decimal_becomes_a_double_only_without_losing_a_digit() {
         let parsed = parse_exact_json(br#"{"a":[19.90,0.00,1E3,1234567890.12345678]}"#).unwrap();
         let expected = json!({"a": [19.9, 0.0, 1000.0, {"$decimal": "1234567890.12345678"}]});
-        assert_eq!(with_doubles(&parsed), expected);
+        assert_eq!(with_doubles(&parsed, &mut |name| name == "a"), expected);
+        assert_eq!(with_doubles(&parsed, &mut |name| name == "b"), parsed);
     }
 
     /// Generates compact JSON with awkward numbers, and with keys that look like markers.

@@ -413,7 +413,10 @@ fn of_object(
             return Err(format!("an object is not a valid {declared}"));
         }
         let names_jdk_class = |key: &str, value: &Json| {
-            is_class_key(key) && value.as_str().is_some_and(|it| it.starts_with("java."))
+            is_class_key(key)
+                && value
+                    .as_str()
+                    .is_some_and(|it| is_map(it) || !is_declared_map && it.starts_with("java."))
         };
         let entries = fields.iter();
         let entries = entries.filter(|(key, value)| !names_jdk_class(key, value));
@@ -431,17 +434,20 @@ fn of_object(
     {
         return of_text(name, Some(class), types);
     }
+
+    // Dubbo 3.3 creates objects without running their initialisers.
+    let mut omitted = types.initial_values(class);
+    omitted.retain(|name, _| !fields.contains_key(*name));
+    let given = fields.iter().map(|(name, json)| (name.as_str(), json));
+
     let mut values = Vec::with_capacity(fields.len());
-    for (name, json) in fields.iter().filter(|(name, _)| !is_class_key(name)) {
+    for (name, json) in given.filter(|(name, _)| !is_class_key(name)).chain(omitted) {
         let of = types.field(class, name);
         if of.is_none() && is_list_of_maps(json) {
             types.warn_of_maps(class, name);
         }
         let value = convert(json, of, types);
-        values.push((
-            name.as_str(),
-            value.map_err(|why| format!("{class}.{name}: {why}"))?,
-        ));
+        values.push((name, value.map_err(|why| format!("{class}.{name}: {why}"))?));
     }
     Ok(Value::object(class, values))
 }

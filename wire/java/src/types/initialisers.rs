@@ -3,12 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::{Value as Json, json};
+
 use super::constants::{Constant, Constants, Reader};
 
 const LOAD_THIS: u8 = 0x2a;
 const DUPLICATE: u8 = 0x59;
 const GET_STATIC: u8 = 0xb2;
 const PUT_FIELD: u8 = 0xb5;
+const INVOKE_VIRTUAL: u8 = 0xb6;
 const INVOKE_SPECIAL: u8 = 0xb7;
 const INVOKE_STATIC: u8 = 0xb8;
 const NEW: u8 = 0xbb;
@@ -26,6 +29,34 @@ pub(crate) enum Initial {
     EmptyCollection,
     /// The result of any other expression.
     Computed,
+}
+
+impl Initial {
+    /// Returns the value for a field of the class `declared`, if it is a constant.
+    pub(super) fn to_json(&self, declared: &str) -> Option<Json> {
+        Some(match (self, declared) {
+            (Self::Integer(number), "boolean" | "java.lang.Boolean") => json!(*number != 0),
+            (Self::Integer(number), "char" | "java.lang.Character") => {
+                json!(char::from_u32(*number as u32)?)
+            }
+            (Self::Integer(number), _) => json!(number),
+            (Self::Real(number), _) => json!(number),
+            (Self::Text(text), "java.lang.String") => json!(text),
+            (Self::EmptyCollection, "java.util.Map" | "java.util.HashMap") => json!({}),
+            (Self::EmptyCollection, "java.util.List" | "java.util.ArrayList" | "java.util.Set") => {
+                json!([])
+            }
+            (Self::Static(class, name), _) if class == declared => {
+                match (declared, name.as_str()) {
+                    ("java.lang.Boolean", _) => json!(name == "TRUE"),
+                    ("java.math.BigDecimal" | "java.math.BigInteger", "ZERO") => json!(0),
+                    ("java.math.BigDecimal" | "java.math.BigInteger", "ONE") => json!(1),
+                    _ => json!({"$enum": format!("{class}.{name}")}),
+                }
+            }
+            _ => return None,
+        })
+    }
 }
 
 /// An opcode and its first two operand bytes.
@@ -56,6 +87,13 @@ pub(super) fn read(mut code: Reader<'_>, constants: &Constants<'_>) -> BTreeMap<
             .iter()
             .take(2)
             .fold(0, |sum, byte| sum << 8 | u16::from(*byte));
+        if opcode == INVOKE_VIRTUAL
+            && let Some(field) = constants
+                .member(operand)
+                .and_then(|(_, method)| field_of_setter(method))
+        {
+            fields.insert(field, Initial::Computed);
+        }
         if opcode != PUT_FIELD {
             statement.push((opcode, operand));
             continue;
@@ -71,6 +109,11 @@ pub(super) fn read(mut code: Reader<'_>, constants: &Constants<'_>) -> BTreeMap<
         statement.clear();
     }
     fields
+}
+
+fn field_of_setter(method: &str) -> Option<String> {
+    let (initial, rest) = method.strip_prefix("set")?.split_at_checked(1)?;
+    Some(initial.to_lowercase() + rest)
 }
 
 fn evaluate(expression: &[Instruction], constants: &Constants<'_>) -> Option<Initial> {

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::{Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
 
 use class::Declaration;
 pub use jar::JarError;
@@ -47,6 +48,9 @@ pub struct Class {
     extends: Option<String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     fields: BTreeMap<String, String>,
+    /// The fields that the constructor assigns, each with its constant or else with null.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    initial_values: BTreeMap<String, Json>,
     /// Constant names, if the class is an enum.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     constants: Vec<String>,
@@ -64,7 +68,15 @@ impl From<Declaration> for Class {
                 .or_default()
                 .push(method.parameters.iter().map(ToString::to_string).collect());
         }
+
+        let initial_values = declaration.initial_values.iter().map(|(name, initial)| {
+            let field = declaration.fields.iter().find(|(field, _)| field == name);
+            let constant = field.and_then(|(_, declared)| initial.to_json(&declared.raw()));
+            (name.clone(), constant.unwrap_or_default())
+        });
+
         Self {
+            initial_values: initial_values.collect(),
             extends: declaration
                 .extends
                 .map(|parent| parent.raw())
@@ -158,6 +170,25 @@ impl Types {
         of.map(String::as_str).or_else(learnt)
     }
 
+    /// Returns the constants with which Java initialises the fields of a class.
+    pub(crate) fn initial_values(&self, class: &str) -> BTreeMap<&str, &Json> {
+        let mut values = BTreeMap::new();
+        for (name, value) in self.lineage(class).flat_map(|class| &class.initial_values) {
+            // The constructor of a subclass runs last.
+            values.entry(name.as_str()).or_insert(value);
+        }
+
+        // A static field of another class cannot be told from an enum constant without that class.
+        let is_constant = |name: &str| {
+            let (class, name) = name.rsplit_once('.').unwrap_or_default();
+            self.constants(class)
+                .is_some_and(|all| all.iter().any(|it| it == name))
+        };
+        values
+            .retain(|_, value| !value.is_null() && value["$enum"].as_str().is_none_or(is_constant));
+        values
+    }
+
     /// Warns once that a list of objects is sent as a list of maps, because the field's type is
     /// unknown.
     ///
@@ -220,7 +251,26 @@ impl Types {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn omitted_fields_get_the_constants_of_their_initialisers() {
+        let types: Types = serde_json::from_value(json!({"classes": {
+            "x.Order": {"constants": ["UP"]},
+            "x.Page": {"initial_values": {"size": 20, "index": 1, "limit": 9,
+                "order": {"$enum": "x.Order.UP"}, "fee": {"$enum": "x.Money.ZERO"}}},
+            "x.Query": {"extends": "x.Page", "initial_values": {"limit": null}},
+        }}))
+        .unwrap();
+
+        let (value, _) = crate::to_value(&json!({"index": null}), Some("x.Query"), &types).unwrap();
+        let sent = crate::to_plain_json(&crate::from_value(&value));
+        assert_eq!(sent, r#"{"index":null,"order":"UP","size":20}"#);
+    }
 
     #[test]
     fn types_within_types() {
