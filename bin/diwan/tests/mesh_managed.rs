@@ -146,7 +146,13 @@ fn a_proxy_keeps_its_last_good_file_and_hosts_while_the_node_is_down() {
     node.wait_for_text("GET /registry/v1/proxies", "cannot open the admin");
     assert_eq!(http(&address, "GET /", "", "").unwrap().1, "one");
     let shown = node.cli_ok(&["mesh", "proxies", "a"]);
-    for expected in ["#1", "#2", "2/2", "/orders*", &first.0.local_addr().to_string()] {
+    for expected in [
+        "#1",
+        "#2",
+        "2/2",
+        "/orders*",
+        &first.0.local_addr().to_string(),
+    ] {
         assert!(shown.contains(expected), "{expected}: {shown}");
     }
 

@@ -136,3 +136,50 @@ fn each_operation_keeps_its_own_idempotency_key() {
         .map(|key| keys.iter().position(|other| other == key).unwrap());
     assert_eq!(first_uses.collect::<Vec<_>>(), [0, 0, 0, 3, 4]);
 }
+
+#[test]
+fn only_a_clear_response_decides_the_status_of_an_update() {
+    let root = tempfile::tempdir().unwrap();
+    let world = start_with(root.path(), "");
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let address = runtime.block_on(web::serve(None, |request| async move {
+        serde_json::from_str::<(u16, String)>(request.body()).ok()
+    }));
+
+    // In release 0.2, the first rule did not apply to network failures.
+    let mut pay = task(
+        &format!("http://{address}"),
+        "/pay",
+        json!(["$.[response]"]),
+    );
+    pay["IsForUpdate"] = true.into();
+    pay["Status"] = json!({"$Exception{java.lang.RuntimeException}": "FA", "#root != null": "SU"});
+    let store = |pay: &Value| {
+        world.store(&json!({"Name": "order", "StartState": "Pay", "States": {"Pay": pay}}));
+    };
+    store(&pay);
+
+    for (name, response, status) in [
+        ("text", json!([200, "ok"]), "SU"),
+        ("bom", json!([200, "\u{feff}{}"]), "SU"),
+        ("rejected", json!([422, ""]), "FA"),
+        ("truncated", json!([200, "{\"ok\":tr"]), "UN"),
+        ("page", json!([200, "<html>Log in</html>"]), "UN"),
+        ("abandoned", json!([499, ""]), "UN"),
+        ("gateway", json!([504, ""]), "UN"),
+        ("closed", json!("no response"), "UN"),
+    ] {
+        let saga = run(&world, name, &json!({"response": response}).to_string());
+        assert_eq!(saga["status"], status, "{saga}");
+    }
+
+    for (header, value) in [("idempotency-key", "1"), ("X-Key", "$Sequence.A|B")] {
+        pay["Extensions"] = json!({"headers": {header: value}});
+        store(&pay);
+        let saga = run(&world, header, r#"{"response": [200, "ok"]}"#);
+        assert!(
+            saga.to_string().contains(&format!("header {header}: ")),
+            "{saga}"
+        );
+    }
+}

@@ -40,7 +40,9 @@ const JAVA_FAILURES: [&str; 9] = [
     "com.x.SystemException",
 ];
 const JAVA_REJECTIONS: [&str; 2] = [REFUSED, NO_FUNDS];
-const HTTP_FAILURES: [&str; 8] = ["timeout", "close", "303", "408", "500", "502", "503", "504"];
+const HTTP_FAILURES: [&str; 9] = [
+    "timeout", "close", "303", "408", "499", "500", "502", "503", "504",
+];
 const HTTP_REJECTIONS: [&str; 2] = ["409", "422"];
 
 /// An idempotent bank with a fence. A call's `plan` lists what happens in its attempts, such as

@@ -224,22 +224,45 @@ impl Channel for RestChannel {
 }
 
 impl Style {
+    /// Returns the JSON of a successful response, which the caller then decodes or rejects.
+    fn result(self, head: &response::Parts, body: &[u8]) -> Vec<u8> {
+        let as_string = || {
+            Json::from(String::from_utf8_lossy(body))
+                .to_string()
+                .into_bytes()
+        };
+        if head.status == StatusCode::NO_CONTENT || body.is_empty() && !self.returns_text {
+            return b"null".to_vec();
+        }
+        if self.returns_text {
+            return as_string();
+        }
+
+        let json = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+        let is_json = || serde_json::from_slice::<serde::de::IgnoredAny>(json).is_ok();
+        let content_type = headers::text(&head.headers, "content-type").unwrap_or_default();
+        // Frameworks label a string such as `ok` as JSON or HTML. Truncated JSON and a gateway's page
+        // are not such results.
+        let is_damaged = matches!(
+            json.trim_ascii_start().first(),
+            Some(b'{' | b'[' | b'"' | b'<')
+        ) && !content_type.starts_with("text/plain")
+            && !content_type.contains("/xml");
+        let may_be_text = self.has_route || content_type.starts_with("text/");
+
+        if may_be_text && !is_damaged && !is_json() {
+            as_string()
+        } else {
+            json.to_vec()
+        }
+    }
+
     fn body(self, head: &response::Parts, body: &[u8]) -> Result<Body, Failure> {
         let text = || String::from_utf8_lossy(body);
         if head.status.is_success() {
-            let is_json = || serde_json::from_slice::<serde::de::IgnoredAny>(body).is_ok();
-            let is_text = headers::text(&head.headers, "content-type")
-                .is_some_and(|name| name.starts_with("text/"));
-            let json =
-                if head.status == StatusCode::NO_CONTENT || body.is_empty() && !self.returns_text {
-                    b"null".to_vec()
-                } else if self.returns_text || !is_json() && (is_text || self.has_route) {
-                    Json::from(text()).to_string().into_bytes()
-                } else {
-                    body.to_vec()
-                };
-            return Ok(Body::Content(codec::JSON, json));
+            return Ok(Body::Content(codec::JSON, self.result(head, body)));
         }
+
         let json = serde_json::from_slice::<Json>(body).unwrap_or_default();
         let mut message = json["message"]
             .as_str()

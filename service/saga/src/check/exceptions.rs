@@ -63,7 +63,7 @@ pub(super) fn possible_exceptions(task: &Task, superclasses: &Superclasses) -> V
         .collect();
     all.push(raised(Exception::no_answer(), Effect::Unknown, NO_RESPONSE));
     for &binding in bindings {
-        all.extend(Failure::all_of(binding).flat_map(|failure| of_failure(failure, binding)));
+        all.extend(Failure::all_of(binding).flat_map(|failure| of_failure(task, failure, binding)));
     }
 
     let too_large = Exception::result_too_large();
@@ -82,7 +82,7 @@ pub(super) fn possible_exceptions(task: &Task, superclasses: &Superclasses) -> V
     all
 }
 
-fn of_failure(failure: Failure, binding: Binding) -> Vec<Raised> {
+fn of_failure(task: &Task, failure: Failure, binding: Binding) -> Vec<Raised> {
     let how = match failure {
         Failure::NoProvider => "is unreachable".to_owned(),
         Failure::NotCalled => "cannot be called".to_owned(),
@@ -91,7 +91,7 @@ fn of_failure(failure: Failure, binding: Binding) -> Vec<Raised> {
         Failure::Broken => "closes the connection".to_owned(),
         Failure::Status(status) => format!("responds with status {status}"),
     };
-    let exception = failure.exception(binding, String::new());
+    let exception = failure.exception_in(task, binding, String::new());
 
     let mut all = vec![raised(exception.clone(), failure.effect(), how.clone())];
     if matches!(failure, Failure::Status(409 | 500)) {

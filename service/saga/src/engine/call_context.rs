@@ -11,7 +11,7 @@ use super::sagas::Sagas;
 use super::status::Status;
 use super::task::variables_over;
 use crate::expr::{EvalError, Sequence};
-use crate::lang::{CallSettings, Machine};
+use crate::lang::{Machine, Task};
 
 /// The name and the value of a header.
 type Header<'a> = (&'a str, Arc<Value>);
@@ -22,8 +22,8 @@ pub struct CallContext<'a> {
     machine: &'a Machine,
     /// Index of the call's record in the history.
     number: usize,
-    /// The timeout and the header templates of the call's state.
-    pub settings: &'a CallSettings,
+    /// The state that makes the call.
+    pub task: &'a Task,
 }
 
 impl Sagas {
@@ -40,7 +40,7 @@ impl Sagas {
             saga,
             machine,
             number,
-            settings: &task.call,
+            task,
         })
     }
 }
@@ -74,7 +74,7 @@ impl CallContext<'_> {
         let element = record.element.as_ref();
         let over = variables_over(saga, machine, record.state, element, record.compensates);
 
-        let headers = self.settings.headers.iter().map(|(name, template)| {
+        let headers = self.task.call.headers.iter().map(|(name, template)| {
             let mut sequence = Sequence {
                 saga: &saga.id,
                 next: &mut 0,

@@ -8,8 +8,8 @@ mod superclasses;
 pub use superclasses::Superclasses;
 pub(crate) use superclasses::is_application_class;
 
-use crate::engine::{Exception, Kind};
-use crate::lang::Service;
+use crate::engine::{Exception, Kind, Status};
+use crate::lang::{Service, StatusWhen, Task};
 use superclasses::{DUBBO, SOFA, SOFA_ROUTE, SOFA_TIMEOUT, SPRING_ACCESS, SPRING_PACKAGE};
 
 /// A family of protocols whose Java clients throw the same exceptions.
@@ -111,7 +111,7 @@ impl Failure {
     pub(crate) fn effect(self) -> Effect {
         match self {
             Self::NoProvider | Self::NotCalled | Self::NotAccepted => Effect::NoneInThisAttempt,
-            Self::Status(408) => Effect::Unknown,
+            Self::Status(408 | 499) => Effect::Unknown,
             // A gateway sends these without asking the participant about earlier attempts.
             Self::Status(401 | 403..=405 | 407 | 421 | 425 | 429) => Effect::NoneInThisAttempt,
             // An idempotency layer sends this while an earlier attempt is still running.
@@ -121,7 +121,33 @@ impl Failure {
         }
     }
 
-    /// Returns the exception that the engine receives.
+    /// Returns the exception that `task` receives.
+    ///
+    /// Release 0.2 raised a class without superclasses, so a rule that maps `RuntimeException` to FA
+    /// did not apply to a timeout. Such a task still receives that class, because FA would skip the
+    /// compensation of a call that may have taken effect.
+    pub(crate) fn exception_in(self, task: &Task, binding: Binding, message: String) -> Exception {
+        let exception = self.exception(binding, message);
+        let is_at_risk = task.is_for_update
+            && self.effect() == Effect::Unknown
+            && is_mapped_to_failed(task, &exception);
+        let Some(class) = self.former_class().filter(|_| is_at_risk) else {
+            return exception;
+        };
+
+        let former = Exception {
+            class: class.into(),
+            ancestors: Vec::new(),
+            ..exception.clone()
+        };
+        if is_mapped_to_failed(task, &former) {
+            exception
+        } else {
+            former
+        }
+    }
+
+    /// Returns the exception that the binding's Java client throws.
     pub(crate) fn exception(self, binding: Binding, message: String) -> Exception {
         let mut exception = Superclasses::default().exception(&self.class(binding), message);
         exception.kind = self.kind();
@@ -135,7 +161,7 @@ impl Failure {
     fn kind(self) -> Kind {
         match self {
             Self::NoProvider | Self::NotCalled | Self::NotAccepted => Kind::Connect,
-            Self::Timeout | Self::Broken | Self::Status(408 | 502..=504) => Kind::ReadTimeout,
+            Self::Timeout | Self::Broken | Self::Status(408 | 499 | 502..=504) => Kind::ReadTimeout,
             // As a network failure, it cannot turn an earlier unknown outcome into FA.
             Self::Status(_) if self.effect() == Effect::NoneInThisAttempt => Kind::ReadTimeout,
             Self::Status(_) => Kind::Business,
@@ -144,8 +170,8 @@ impl Failure {
 
     fn class(self, binding: Binding) -> String {
         let class = match (self, binding) {
-            // Spring reports 408 as a client error, but it must not count as a rejection.
-            (Self::Status(408), _) => SPRING_ACCESS,
+            // Spring reports these timeouts as client errors, but they are not rejections.
+            (Self::Status(408 | 499), _) => SPRING_ACCESS,
             (Self::Status(status), _) => return class_of_status(status),
             (_, Binding::Http) => SPRING_ACCESS,
             (_, Binding::Dubbo) => DUBBO,
@@ -160,11 +186,18 @@ impl Failure {
     fn former_class(self) -> Option<&'static str> {
         match self {
             Self::NotCalled => Some(SOFA_ROUTE),
-            Self::Status(408 | 502..=504) => Some(SOFA),
+            Self::Status(408 | 499 | 502..=504) => Some(SOFA),
             Self::Status(_) => None,
             _ => Some(SOFA),
         }
     }
+}
+
+fn is_mapped_to_failed(task: &Task, exception: &Exception) -> bool {
+    let mut rules = task.status.iter();
+    let rule = rules
+        .find(|rule| matches!(&rule.when, StatusWhen::Exception(class) if exception.is_a(class)));
+    rule.is_some_and(|rule| rule.status == Status::Failed)
 }
 
 fn class_of_status(status: u16) -> String {

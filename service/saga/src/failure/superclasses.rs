@@ -24,18 +24,39 @@ const UNCHECKED: &str = "java.lang.RuntimeException";
 const DEPTH_MAX: usize = 64;
 
 /// Packages whose exceptions can arise anywhere in a participant, so also after its booking.
-const LIBRARY_PACKAGES: [&str; 11] = [
+const LIBRARY_PACKAGES: &[&str] = &[
     "java.",
     "javax.",
     "jakarta.",
     "org.springframework.",
-    "org.apache.dubbo.",
+    "org.apache.",
     "com.alibaba.dubbo.",
     "com.alipay.sofa.",
-    "org.apache.seata.",
     "io.seata.",
     "io.grpc.",
     "feign.",
+    "io.netty.",
+    "okhttp3.",
+    "com.alipay.remoting.",
+    "com.caucho.",
+    "com.alibaba.fastjson.",
+    "com.alibaba.fastjson2.",
+    "com.alibaba.druid.",
+    "com.alibaba.nacos.",
+    "com.fasterxml.",
+    "org.mybatis.",
+    "com.baomidou.",
+    "org.hibernate.",
+    "com.zaxxer.",
+    "com.mysql.",
+    "org.mariadb.",
+    "org.postgresql.",
+    "oracle.",
+    "com.mongodb.",
+    "redis.clients.",
+    "io.lettuce.",
+    "org.redisson.",
+    "com.rabbitmq.",
 ];
 
 /// Returns whether a class belongs neither to the JDK nor to a common framework.
@@ -103,6 +124,8 @@ fn library_parent(class: &str) -> &str {
         THROWABLE | ERROR | CHECKED => THROWABLE,
         SOFA_ROUTE | SOFA_TIMEOUT => SOFA,
         "org.apache.dubbo.rpc.StatusRpcException" | "com.alibaba.dubbo.rpc.RpcException" => DUBBO,
+        // The status of a Triple call, for which Dubbo's client throws a `StatusRpcException`.
+        "io.grpc.StatusRuntimeException" => DUBBO,
         "java.lang.NumberFormatException" => "java.lang.IllegalArgumentException",
         "java.lang.ArrayIndexOutOfBoundsException"
         | "java.lang.StringIndexOutOfBoundsException" => "java.lang.IndexOutOfBoundsException",
@@ -146,6 +169,7 @@ mod tests {
             ("com.x.Refused", UNCHECKED, false),
             ("com.x.Refused", CHECKED, true),
             ("com.x.Cycle", UNCHECKED, false),
+            ("io.grpc.StatusRuntimeException", DUBBO, true),
             ("java.net.UnknownHostException", "java.io.IOException", true),
             ("java.sql.SQLTimeoutException", UNCHECKED, false),
             ("java.lang.OutOfMemoryError", CHECKED, false),

@@ -7,6 +7,8 @@ use crate::expr::{Language, Template};
 
 /// The longest timeout of a call. It ends before the engine's own timeout of five minutes.
 const TIMEOUT_MS_MAX: u64 = 270_000;
+/// The headers by which a participant matches retries and compensations to an operation.
+const RESERVED_HEADERS: [&str; 3] = ["idempotency-key", "diwan-saga-id", "diwan-compensates"];
 
 /// Settings for the calls of one state.
 #[derive(Debug, Default)]
@@ -38,14 +40,37 @@ impl CallSettings {
             None => {}
             Some(Value::Object(headers)) => {
                 for (name, value) in headers {
-                    match template(language, value, &state.path) {
+                    match read_header(name, value, state, language) {
                         Ok(template) => settings.headers.push((name.clone(), template)),
-                        Err((_, fault)) => settings.error = Some(format!("header {name}: {fault}")),
+                        Err(fault) => settings.error = Some(format!("header {name}: {fault}")),
                     }
                 }
             }
             Some(_) => settings.error = Some("`headers` must be an object".to_owned()),
         }
         settings
+    }
+}
+
+fn read_header(
+    name: &str,
+    value: &Value,
+    state: &Object<'_>,
+    language: Language,
+) -> Result<Template, String> {
+    if RESERVED_HEADERS.contains(&name.to_ascii_lowercase().as_str()) {
+        return Err("the node sets this header itself".to_owned());
+    }
+    if value.is_object() || value.is_array() {
+        return Err("expected a string".to_owned());
+    }
+
+    match template(language, value, &state.path) {
+        // A header is evaluated for each attempt and is not logged, so it cannot advance a sequence.
+        Ok(Template::Sequence { .. }) => {
+            Err("`$Sequence` is only supported in `Input` and `Output`".to_owned())
+        }
+        Ok(template) => Ok(template),
+        Err((_, fault)) => Err(fault.to_string()),
     }
 }

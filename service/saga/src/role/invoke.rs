@@ -233,7 +233,13 @@ impl Participants {
         match result {
             Ok(value) => Outcome::Value(value.into()),
             Err(Failed::Call(failure, message)) => {
-                Outcome::Exception(failure.exception(exceptions_of(binding), message))
+                let binding = exceptions_of(binding);
+                let exception = self.in_context(call, |context| {
+                    Ok(failure.exception_in(context.task, binding, message.clone()))
+                });
+                Outcome::Exception(
+                    exception.unwrap_or_else(|_| failure.exception(binding, message)),
+                )
             }
             Err(Failed::Thrown(thrown)) => {
                 let message = thrown.message.as_deref().unwrap_or("no message");
@@ -247,9 +253,9 @@ impl Participants {
     }
 
     async fn call(&self, call: &Call, name: &str) -> Result<Json, Failed> {
-        let timeout_ms = self.in_context(call, |context| match &context.settings.error {
+        let timeout_ms = self.in_context(call, |context| match &context.task.call.error {
             Some(error) => Err(error.clone()),
-            None => Ok(context.settings.timeout_ms),
+            None => Ok(context.task.call.timeout_ms),
         })?;
         let mut deadline = Deadline {
             // Finish early enough for the outcome to reach the engine before its call timeout.
@@ -338,7 +344,8 @@ impl Participants {
                     others => format!(" and {others} other signatures"),
                 };
                 Err(not_called(format!(
-                    "{error}; tried {first}{others}: specify the types in `ParameterTypes`"
+                    "{error}; tried {first}{others}: specify the types in `ParameterTypes`, \
+                     and those of fields in `saga.types_file`"
                 )))
             }
             Err(CallError::Call(error)) => Err(match *error {
