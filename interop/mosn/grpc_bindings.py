@@ -43,12 +43,13 @@ envoy = envoy_peer.start(host, True, [{"match": {"prefix": "/"}, "route": {"clus
 segments = ["7", "search", "%73earch", "meta", "", "a%2Fb", "a%20%E4%B9%A6%25", "7:archive", "7%3Aarchive", "a:b", "a;b+c"]
 tails = [tail for length in range(3) for tail in itertools.product(segments, repeat=length)]
 targets = ["/".join(("", first, *tail)) for first in ("books", "files") for tail in tails]
-targets += ["/", "/?kind=1", "/?kind=NOVEL", "/?mask=first_name,a.b_c", "/books/7?name=8", "/files/a//b", "/files/a/b/meta"]
+targets += ["/", "/?kind=1", "/?kind=NOVEL", "/?mask=first_name,a.b_c", "/files/a//b", "/files/a/b/meta"]
 targets += ["/admin/purge/", "/library.Library/Purge", "/library.Library/Plain"]
 
 results = [(*case, received(diwan, *case), received(envoy, *case)) for case in itertools.product(("GET", "POST"), targets)]
 expect(f"{len(results)} requests", [result for result in results if result[2] != result[3]], [])
 expect("every method was called", len({message["method"] for *_, message in results if message}), 11)
+expect("unlike in Envoy, a query does not replace the checked path", received(diwan, "GET", "/books/7?name=8")["name"], "7")
 
 guarded = Proxy({"app": host}, [token_filter({"prefix": "/admin/"}), transcoder]).port
 with grpc.insecure_channel(f"127.0.0.1:{guarded}", [("grpc.enable_http_proxy", 0)]) as channel:

@@ -159,9 +159,6 @@ impl Connection {
 
     /// Returns the access token, and logs in if there is none or half of its lifetime has passed.
     async fn token(&self) -> Result<Option<String>, NacosError> {
-        let Some((user, password)) = &self.options.login else {
-            return Ok(None);
-        };
         let lock = || self.token.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((token, _)) = lock()
             .clone()
@@ -169,6 +166,10 @@ impl Connection {
         {
             return Ok(Some(token));
         }
+        let Some((user, password)) = &self.options.current_login() else {
+            return Ok(None);
+        };
+
         let form = form_urlencoded::Serializer::new(String::new())
             .extend_pairs([("username", user), ("password", password)])
             .finish();

@@ -1,5 +1,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -8,6 +11,7 @@ use crate::NacosError;
 const PORT_DEFAULT: u16 = 8848;
 /// The gRPC port of a server is its HTTP port plus this offset.
 const GRPC_OFFSET: u16 = 1000;
+const PASSWORD_FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Options of a [`NacosClient`](crate::NacosClient). They parse from a string such as
 /// `nacos://10.0.0.1:8848,10.0.0.2:8848?namespace=prod`, in which only one host is required.
@@ -20,6 +24,8 @@ pub struct NacosOptions {
     pub namespace: String,
     /// The user name and password, if the server requires a login.
     pub login: Option<(String, String)>,
+    /// The file from which the password is read again before each login.
+    password_file: Option<PathBuf>,
     /// Name of this application, which the server shows for the connection.
     pub application: String,
     /// Labels of the connection, by which a gray release can select this client.
@@ -29,9 +35,38 @@ pub struct NacosOptions {
 }
 
 impl NacosOptions {
+    /// Sets a login whose password is the first line of a file. Each login reads the file again, so
+    /// the password can change while the client runs.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be read or is not UTF-8.
+    pub fn set_login_file(&mut self, user: &str, file: impl Into<PathBuf>) -> io::Result<()> {
+        let file = file.into();
+        self.login = Some((user.to_owned(), read_password(&file)?));
+        // A pipe can be read only once.
+        self.password_file = Some(file).filter(|file| file.is_file());
+        Ok(())
+    }
+
+    pub(crate) fn current_login(&self) -> Option<(String, String)> {
+        let (user, password) = self.login.clone()?;
+        let current = self
+            .password_file
+            .as_deref()
+            .and_then(|file| read_password(file).ok());
+        Some((user, current.unwrap_or(password)))
+    }
+
     pub(crate) fn grpc_uri((host, port): &(String, u16)) -> String {
         format!("http://{host}:{}", port.saturating_add(GRPC_OFFSET))
     }
+}
+
+fn read_password(file: &Path) -> io::Result<String> {
+    let text = io::read_to_string(File::open(file)?.take(PASSWORD_FILE_BYTES_MAX))?;
+    let line = text.trim_start_matches('\u{feff}').lines().next();
+    Ok(line.unwrap_or_default().to_owned())
 }
 
 impl FromStr for NacosOptions {
@@ -71,6 +106,7 @@ impl FromStr for NacosOptions {
             servers: servers.ok_or_else(|| invalid("expected nacos://HOST:PORT"))?,
             namespace: namespace.to_owned(),
             login: None,
+            password_file: None,
             application: String::new(),
             labels: BTreeMap::new(),
             timeout: Duration::from_secs(5),

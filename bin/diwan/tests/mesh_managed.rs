@@ -241,6 +241,42 @@ fn a_proxy_needs_its_grants_and_follows_a_gray_release() {
     wait_for_body(&base, "GET /", "base");
     wait_for_body(&gray, "GET /", "gray");
     node.wait_for_text("GET /registry/v1/proxies?name=east", &gray);
+
+    std::fs::write(&password, "the next password").unwrap();
+    node.wait_for_ok(
+        "PUT /config/v1/users/proxy",
+        r#"{"password": "the next password"}"#,
+    );
+    node.cli_ok(&["config", "rollout", FILE, "--all"]);
+    node.wait_for_text("GET /registry/v1/proxies?name=west", "in use");
+}
+
+#[test]
+fn only_a_proxy_with_the_same_state_takes_over() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    let node = start_on_host(root, &free_host(), &[]);
+    node.wait_for_roles();
+
+    let [old, new] = [2045, 2046].map(|port| format!("{}:{port}", node.host));
+    for (address, options) in [(&old, &[][..]), (&new, &["--label", "port=new"])] {
+        let mut file = gateway_file(address, address, &[], Value::Null);
+        file["uds_dir"] = json!(root.join("run/mesh"));
+        publish_file(&node, root, &file, options);
+    }
+    let _first = start_proxy(&node, root, "a", &[]);
+    node.wait_for_text("GET /registry/v1/proxies?name=a", &old);
+
+    let mut stranger = start_proxy(&node, root, "b", &[]);
+    node.wait_for_text("GET /registry/v1/proxies?name=b", "is used by a proxy");
+    stranger.kill();
+    wait_for_body(&old, "GET /", &old);
+
+    let _second = start_proxy(&node, root, "a", &["--label", "port=new"]);
+    wait_for_body(&new, "GET /", &new);
+    eventually("the old port to be free", || {
+        std::net::TcpListener::bind(&old).is_ok()
+    });
 }
 
 #[test]

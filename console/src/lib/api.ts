@@ -1142,8 +1142,24 @@ export interface PortReport {
 /** The security assessment of a port. */
 export type PortStatus = "loopback" | "protected" | "restricted" | "unencrypted" | "open";
 
+export interface ProxyHost {
+  cluster: string;
+  address: string;
+  weight: number;
+  /** Whether the host passes its checks, accepts connections and is not ejected. */
+  healthy: boolean;
+  requests: number;
+  failures: number;
+}
+
 export interface ProxyList {
   proxies: ProxyLog[];
+  more: boolean;
+  total: number | null;
+}
+
+export interface ProxyList2 {
+  proxies: ProxyStatus[];
   more: boolean;
   total: number | null;
 }
@@ -1155,6 +1171,41 @@ export interface ProxyLog {
   term: number;
   blocks: number;
   bytes: number;
+}
+
+export interface ProxyRoute {
+  /** The listener's address. */
+  listener: string;
+  domains: string;
+  condition: string;
+  /** The clusters, or the response that the proxy sends itself. */
+  target: string;
+}
+
+export interface ProxyStatus {
+  /** A random ID of the process. Two processes have the same name during an upgrade. */
+  id: string;
+  name: string;
+  namespace: string;
+  group: string;
+  ip: string;
+  /** The MD5 of the file that the proxy runs. Null until it has accepted one. */
+  accepted: string | null;
+  /** The MD5 of the newest file, if the proxy has rejected it. */
+  rejected: string | null;
+  /** The errors of the rejected file, or else the warnings of the accepted one. */
+  problems: string[];
+  requests: number;
+  /** The requests that the proxy has rejected, or for which no host responded. */
+  failures: number;
+  requests_per_second: number;
+  route_count: number;
+  host_count: number;
+  healthy_host_count: number;
+  /** The first 500 routes. */
+  routes: ProxyRoute[];
+  /** The first 1,000 hosts. Unhealthy ones come first. */
+  hosts: ProxyHost[];
 }
 
 export interface PushSwitch {

@@ -56,7 +56,6 @@ mod why;
 mod worker;
 mod zipkin;
 
-pub use cluster::read_password;
 pub use config::{Diagnostic, Origin};
 pub use managed::Manager;
 pub use mesh::{Applications, LogLevel, Mesh, check, check_with_notes};

@@ -75,7 +75,9 @@ async fn a_host_receives_only_paths_that_every_server_reads_as_the_rules_did() {
 
 #[tokio::test]
 async fn only_the_configured_hops_are_trusted() {
-    let cases: [(Value, &[&str], u16); 12] = [
+    let cases: [(Value, &[&str], u16); 14] = [
+        (json!({ "trusted_proxies": [] }), &["192.0.2.1"], 200),
+        (json!({ "trusted_proxies": null }), &["192.0.2.1"], 200),
         (json!({}), &[], 200),
         (json!({}), &["10.0.0.1:4000"], 200),
         (json!({}), &["[::ffff:192.0.2.1]:4000"], 403),
@@ -130,6 +132,8 @@ fn a_restriction_that_cannot_be_enforced_is_an_error() {
 
     for setup in [
         json!({ "filters": [{ "type": "rbac" }] }),
+        json!({ "routes": [{ "match": { "prefx": "/public" }, "route": { "cluster_name": "app" } }] }),
+        json!({ "routes": [{ "match": { "prefix": "/", "variables": [{ "name": "downstream_remote_address", "regex": "^10" }] }, "direct_response": {} }] }),
         json!({ "filters": [{ "type": "ip_acess", "config": { "ips": [{ "addrs": ["10.0.0.1"] }] } }] }),
         json!({ "filters": [{ "type": "ip_access", "config": { "defaultAction": "deny" } }] }),
         json!({ "routes": [{ "route": { "cluster_name": "app" }, "per_filter_config": deny_all }] }),

@@ -31,7 +31,7 @@ pub struct ProxyQuery {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
-pub struct ProxyList {
+pub struct ProxyStatusList {
     pub proxies: Vec<ProxyStatus>,
     pub more: bool,
     pub total: Option<usize>,
@@ -47,6 +47,8 @@ pub struct ProxyStatus {
     pub namespace: String,
     pub group: String,
     pub ip: String,
+    /// The time of the report on the proxy's clock, in milliseconds since 1970.
+    pub reported_ms: u64,
     /// The MD5 of the file that the proxy runs. Null until it has accepted one.
     pub accepted: Option<String>,
     /// The MD5 of the newest file, if the proxy has rejected it.

@@ -1,6 +1,6 @@
 <script lang="ts">
   import { common, formatNumber, href, live, url } from "../../lib";
-  import type { ProxyList } from "../../lib/api";
+  import type { ProxyStatusList } from "../../lib/api";
   import { Badge, Card, Detail, Details, Empty, Load, Notice, Page, Table } from "../../ui";
   import { m } from "./messages";
   import { configLink, proxyState } from "./proxy";
@@ -8,7 +8,7 @@
 
   const { namespace, group, name }: { namespace: string; group: string; name: string } = $props();
 
-  const resource = live<ProxyList>(() => url("/registry/v1/proxies", { namespace, group, name }));
+  const resource = live<ProxyStatusList>(() => url("/registry/v1/proxies", { namespace, group, name }));
   const routeColumns = [m.listener, m.domains, m.condition, m.target];
   const numbers = [m.weight, m.requests, m.failures].map((title) => ({ title, numeric: true }));
   const hostColumns = [m.cluster, common.address, common.status, ...numbers];

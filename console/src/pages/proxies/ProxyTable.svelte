@@ -1,12 +1,12 @@
 <script lang="ts">
   import { common, formatNumber, href, pagedList, route } from "../../lib";
-  import type { ProxyList } from "../../lib/api";
+  import type { ProxyStatusList } from "../../lib/api";
   import { Badge, NamespaceBadge, Page, Table } from "../../ui";
   import { m } from "./messages";
   import { configLink, proxyState } from "./proxy";
   import Version from "./Version.svelte";
 
-  const list = pagedList<ProxyList>("/registry/v1/proxies", () => ({ namespace: route.namespace }));
+  const list = pagedList<ProxyStatusList>("/registry/v1/proxies", () => ({ namespace: route.namespace }));
   const numbers = [m.routes, m.healthyHosts, m.rate, m.failures].map((title) => ({ title, numeric: true }));
   const columns = [common.name, common.namespace, common.group, common.status, m.accepted, m.rejected, ...numbers];
 </script>

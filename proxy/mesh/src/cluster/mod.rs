@@ -31,7 +31,6 @@ use members::{Found, HostOptions, Members, Subsets};
 pub(crate) use outlier::OutlierRule;
 pub(crate) use read::read_clusters;
 pub(crate) use registry::Registry;
-pub use registry::read_password;
 
 use crate::metrics::ShardedMetrics;
 

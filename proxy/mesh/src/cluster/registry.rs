@@ -11,7 +11,7 @@ use diwan_rpc::client::Discovery as _;
 use diwan_rpc::registry::{DubboOptions, DubboRegistry, RegistryClient, RegistryOptions, Servers};
 
 use super::subscription::{Layout, ServiceName, Subscription};
-use crate::config::{Origin, Section, read_address, read_file};
+use crate::config::{Origin, Section, read_address};
 use crate::saved::StateDirectory;
 
 const APPLICATION: &str = "diwan-mesh";
@@ -101,12 +101,11 @@ impl Registry {
         }
 
         if let Some(url) = config.text("nacos") {
-            let login = read_login(config);
             match url.parse() {
                 Ok(options) => {
                     let options = self.nacos.insert(options);
                     options.application = APPLICATION.to_owned();
-                    options.login = login;
+                    read_login(config, options);
                 }
                 Err(error) => config.error("nacos", format!("{error}")),
             }
@@ -172,25 +171,11 @@ impl Registry {
     }
 }
 
-fn read_login(config: &Section<'_>) -> Option<(String, String)> {
-    let user = config.text("user")?;
-    let file = config.required("password_file")?;
-    let password = read_password(file)
-        .map_err(|error| config.error("password_file", format!("{file}: {error}")));
-    Some((user.to_owned(), password.ok()?))
-}
-
-/// Returns the first line of a file, without a byte order mark.
-///
-/// # Errors
-///
-/// Fails if the file cannot be read or is not UTF-8.
-pub fn read_password(file: &str) -> std::io::Result<String> {
-    let text = String::from_utf8(read_file(file)?).map_err(std::io::Error::other)?;
-    Ok(text
-        .trim_start_matches('\u{feff}')
-        .lines()
-        .next()
-        .unwrap_or_default()
-        .to_owned())
+fn read_login(config: &Section<'_>, options: &mut NacosOptions) {
+    if let Some(user) = config.text("user")
+        && let Some(file) = config.required("password_file")
+        && let Err(error) = options.set_login_file(user, file)
+    {
+        config.error("password_file", format!("{file}: {error}"));
+    }
 }

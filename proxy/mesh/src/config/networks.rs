@@ -34,8 +34,9 @@ impl Networks {
         Self(networks)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// Reads a list that is optional. Removing its last address must not admit all callers.
+    pub(crate) fn read_if_present(section: &Section<'_>, key: &str) -> Option<Self> {
+        section.has_key(key).then(|| Self::read(section, key))
     }
 
     pub(crate) fn contains(&self, address: IpAddr) -> bool {

@@ -14,6 +14,8 @@ pub struct Origin {
     /// The default registry.
     pub(crate) nodes: Option<NacosOptions>,
     pub(crate) state: Option<StateDirectory>,
+    /// The options that a managed proxy must share with one that it replaces. Empty for other proxies.
+    pub(crate) identity: String,
 }
 
 impl Origin {

@@ -8,7 +8,7 @@ pub(super) const NOT_ENFORCED: &str =
 
 /// Parts of the names of keys and filters, in lower case and without separators. Custom builds of
 /// MOSN have their own filters, so no list of whole names is complete.
-const NAME_PARTS: [&str; 19] = [
+const NAME_PARTS: [&str; 20] = [
     "access",
     "addrs",
     "allowlist",
@@ -18,6 +18,7 @@ const NAME_PARTS: [&str; 19] = [
     "clientcert",
     "clustermanagertls",
     "deny",
+    "filterchainmatch",
     "jwks",
     "jwt",
     "permission",
@@ -50,7 +51,8 @@ pub(super) fn contains_restriction(key: &str, node: &Node) -> bool {
 
     is_restriction(key)
         || match &node.value {
-            Value::Text(filter) => key.eq_ignore_ascii_case("type") && is_restriction(filter),
+            Value::Text(filter) if key.eq_ignore_ascii_case("type") => is_restriction(filter),
+            Value::Text(variable) => variable == "downstream_remote_address",
             Value::List(items) => items.iter().any(|item| contains_restriction("", item)),
             Value::Map(entries) => entries
                 .iter()

@@ -205,6 +205,11 @@ impl<'a> Section<'a> {
         entries.any(|entry| same(&entry.key, key) && !entry.node.is_empty())
     }
 
+    /// Returns whether the key is written, even without a value.
+    pub(crate) fn has_key(&self, key: &str) -> bool {
+        self.entries.iter().any(|entry| same(&entry.key, key))
+    }
+
     fn wrong<T>(&self, key: &str, node: &Node, expected: &str) -> Option<T> {
         self.error(key, format!("expected {expected}, found {}", node.kind()));
         None

@@ -22,10 +22,10 @@ struct TcpRoute {
     target: Target,
 }
 
-/// The conditions for one end of a connection. An empty list matches everything.
+/// The conditions for one end of a connection. An omitted one matches everything.
 #[derive(Debug, Default)]
 struct EndpointMatch {
-    networks: Networks,
+    networks: Option<Networks>,
     ports: Vec<RangeInclusive<u16>>,
 }
 
@@ -46,7 +46,7 @@ impl TcpProxy {
     pub(super) fn checks_sources(&self) -> bool {
         self.routes
             .iter()
-            .all(|route| !route.source.networks.is_empty())
+            .all(|route| route.source.networks.is_some())
     }
 }
 
@@ -66,13 +66,15 @@ impl EndpointMatch {
         }
 
         Self {
-            networks: Networks::read(route, route.key(networks_key)),
+            networks: Networks::read_if_present(route, route.key(networks_key)),
             ports: ports.unwrap_or_default(),
         }
     }
 
     fn matches(&self, address: SocketAddr) -> bool {
-        (self.networks.is_empty() || self.networks.contains(address.ip()))
+        self.networks
+            .as_ref()
+            .is_none_or(|networks| networks.contains(address.ip()))
             && (self.ports.is_empty()
                 || self
                     .ports

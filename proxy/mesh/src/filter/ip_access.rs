@@ -20,8 +20,8 @@ struct ForwardedHeader {
     name: String,
     /// The number of proxies that append an address. Without it, a list of addresses is rejected.
     trusted_hops: Option<usize>,
-    /// The peers whose header is believed. The empty list stands for all.
-    trusted_proxies: Networks,
+    /// The peers whose header is believed. `None` stands for all.
+    trusted_proxies: Option<Networks>,
 }
 
 impl IpAccess {
@@ -43,7 +43,7 @@ impl IpAccess {
         let forwarded = section.text("header").map(|name| ForwardedHeader {
             name: name.to_owned(),
             trusted_hops: section.number("trusted_hops"),
-            trusted_proxies: Networks::read(section, "trusted_proxies"),
+            trusted_proxies: Networks::read_if_present(section, "trusted_proxies"),
         });
 
         Self {
@@ -66,8 +66,8 @@ impl ForwardedHeader {
     /// Returns the caller's address, or `None` if the header does not establish it.
     fn caller(&self, request: &dyn Request) -> Option<IpAddr> {
         let peer = request.peer().ip();
-        let names_proxies = !self.trusted_proxies.is_empty();
-        if self.trusted_hops == Some(0) || names_proxies && !self.trusted_proxies.contains(peer) {
+        let proxies = self.trusted_proxies.as_ref();
+        if self.trusted_hops == Some(0) || proxies.is_some_and(|proxies| !proxies.contains(peer)) {
             return Some(peer);
         }
 
@@ -77,7 +77,7 @@ impl ForwardedHeader {
         let entry = match (self.trusted_hops, &entries[..]) {
             (Some(hops), _) => entries[entries.len().checked_sub(hops)?],
             (None, [only]) => only,
-            (None, []) if !names_proxies => return Some(peer),
+            (None, []) if proxies.is_none() => return Some(peer),
             (None, _) => return None,
         };
 

@@ -24,6 +24,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The connection of a proxy to the nodes that manage it.
 pub struct Manager {
+    client: NacosClient,
+    key: Key,
+    /// Whether the node has rejected the last attempt to read the file.
+    is_forbidden: bool,
+    next_access_check: Instant,
     origin: Origin,
     state: StateDirectory,
     state_key: String,
@@ -55,19 +60,34 @@ impl Manager {
     pub fn connect(nodes: NacosOptions, group: &str, state: PathBuf) -> Result<Self, NacosError> {
         let client = NacosClient::start(nodes.clone())?;
         let key = Key::new(CONFIG_GROUP, data_id(group));
-        let state = StateDirectory(state);
+        let state = StateDirectory(
+            std::path::absolute(&state)
+                .unwrap_or(state)
+                .components()
+                .collect(),
+        );
+        let identity = format!(
+            "--namespace {:?} --group {group} --state {}",
+            nodes.namespace,
+            state.0.display()
+        );
 
         Ok(Self {
             state_key: ["file", &nodes.namespace, group].join("\n"),
             origin: Origin {
                 state: Some(state.clone()),
+                identity,
                 ..Origin::new(&key.to_string(), Some(nodes))
             },
             state,
-            published: client.subscribe_config(key),
+            published: client.subscribe_config(key.clone()),
             accepted: None,
             rejected: None,
-            reporter: Reporter::new(client, group),
+            reporter: Reporter::new(client.clone(), group),
+            client,
+            key,
+            is_forbidden: false,
+            next_access_check: Instant::now(),
         })
     }
 
@@ -181,7 +201,12 @@ impl Manager {
             .iter()
             .for_each(|problem| tracing::error!("{problem}"));
 
-        match &*self.published.borrow() {
+        match self
+            .published
+            .borrow()
+            .as_ref()
+            .filter(|_| !self.is_forbidden)
+        {
             None => problems.push(format!(
                 "cannot read {}: check the user's permissions",
                 self.origin.file
@@ -214,6 +239,24 @@ impl Manager {
         status.problems.splice(..0, problems);
         self.reporter.send(status).await;
 
-        let _ = timeout(REPORT_INTERVAL, self.published.changed()).await;
+        self.wait_for_change().await;
+    }
+
+    /// Waits for a new file or the next report. A subscription keeps its last content when its
+    /// permission is revoked, so the file is also read directly from time to time.
+    async fn wait_for_change(&mut self) {
+        let check_access = async {
+            if self.next_access_check <= Instant::now() {
+                self.next_access_check = Instant::now() + RETRY_INTERVAL;
+                let result = self.client.get(self.key.clone()).await;
+                self.is_forbidden = matches!(result, Err(NacosError::Rejected { code: 403, .. }));
+            }
+            std::future::pending::<()>().await;
+        };
+
+        tokio::select! {
+            () = check_access => {}
+            change = timeout(REPORT_INTERVAL, self.published.changed()) => self.is_forbidden &= change.is_err(),
+        }
     }
 }

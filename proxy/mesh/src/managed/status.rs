@@ -24,7 +24,7 @@ pub(super) struct Reporter {
     /// Distinguishes the processes at one IP address.
     process_id: String,
     local_ip: Option<IpAddr>,
-    last: ProxyStatus,
+    last_request_count: u64,
     measured_at: Instant,
     registration: Option<Registration>,
 }
@@ -36,13 +36,13 @@ impl Reporter {
             service: Key::new(STATUS_GROUP, group),
             process_id: format!("{:016x}", diwan_random::random()),
             local_ip: None,
-            last: ProxyStatus::default(),
+            last_request_count: 0,
             measured_at: Instant::now(),
             registration: None,
         }
     }
 
-    /// Replaces the report if it has changed. The client sends it again after each reconnect.
+    /// Replaces the report. The client sends it again after each reconnect.
     pub(super) async fn send(&mut self, mut status: ProxyStatus) {
         if self.local_ip.is_none() {
             self.local_ip = find_local_ip(&self.client.options().servers).await;
@@ -54,13 +54,11 @@ impl Reporter {
             .to_string();
 
         let elapsed = std::mem::replace(&mut self.measured_at, Instant::now()).elapsed();
-        status.requests_per_second = status.requests.saturating_sub(self.last.requests) as f64
+        status.requests_per_second = status.requests.saturating_sub(self.last_request_count) as f64
             / elapsed.as_secs_f64().max(0.001);
 
+        status.reported_ms = diwan_clock::unix_ms();
         let report = encode_within_limits(&mut status);
-        if status == self.last {
-            return;
-        }
         let instance = Instance {
             ip: status.ip.clone(),
             // No client connects to this instance.
@@ -70,7 +68,7 @@ impl Reporter {
             ..Instance::default()
         };
         self.registration = Some(self.client.register(self.service.clone(), instance));
-        self.last = status;
+        self.last_request_count = status.requests;
     }
 }
 

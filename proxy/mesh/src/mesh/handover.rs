@@ -3,18 +3,50 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::net::UnixListener;
+use std::path::Path;
 use std::pin::pin;
 use std::sync::mpsc::{RecvTimeoutError, Sender};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use diwan_net::{Address, LateAnswers};
+use diwan_net::{Address, LateAnswers, Listening};
 use tokio::sync::mpsc;
 
 use super::{Inner, Port};
 use crate::rpc::Callers;
-use crate::upgrade::{Channel, Moved, Moving};
+use crate::upgrade::{self, Channel, Moved, Moving};
 use crate::worker::Worker;
+
+/// The file in `uds_dir` that holds the identity of the proxy that uses the directory.
+const IDENTITY_FILE: &str = "diwan-mesh.identity";
+
+type Sockets = BTreeMap<Address, Listening>;
+
+/// Asks the running process, if there is one, for its sockets.
+///
+/// A managed proxy of another group would end that group's service, and one with another state
+/// directory could bring back an old file.
+pub(super) fn request_sockets(
+    folder: &str,
+    identity: &str,
+) -> io::Result<Option<(Channel, Sockets)>> {
+    diwan_directories::create_durably(Path::new(folder))?;
+    let handed_over = upgrade::inherit(folder)?;
+
+    let identity_file = Path::new(folder).join(IDENTITY_FILE);
+    let running = std::fs::read_to_string(&identity_file).unwrap_or_default();
+    if running == identity {
+        return Ok(handed_over);
+    }
+    if handed_over.is_some() && !running.is_empty() && !identity.is_empty() {
+        return Err(io::Error::other(format!(
+            "is used by a proxy with {running}: use the same options to replace it, or another uds_dir"
+        )));
+    }
+
+    std::fs::write(identity_file, identity)?;
+    Ok(handed_over)
+}
 
 impl Inner {
     /// Receives the open connections of the previous process, and the responses to its in-flight

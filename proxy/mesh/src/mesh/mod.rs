@@ -5,7 +5,7 @@ mod handover;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -49,6 +49,8 @@ pub(crate) struct Inner {
     /// The source of the running configuration. Its lock is held throughout a reload.
     origin: Mutex<Origin>,
     workers: Workers,
+    /// The directory in which this process offers a hot upgrade.
+    upgrade_folder: Option<String>,
     /// Dedicated thread for the admin API, so that it never delays proxied requests.
     admin: Workers,
     state: Mutex<State>,
@@ -142,7 +144,10 @@ impl Mesh {
         if let Some(folder) = &snapshot.upgrade_folder {
             // Fail if a running process does not hand over its sockets, because its ports are still
             // in use.
-            if let Some((channel, sockets)) = upgrade::inherit(folder).map_err(fail)? {
+            let handed_over = handover::request_sockets(folder, &origin.identity);
+            if let Some((channel, sockets)) =
+                handed_over.map_err(|error| uds_dir_error(file, folder, &error))?
+            {
                 (before, inherited) = (Some(channel), sockets);
             }
         }
@@ -158,6 +163,7 @@ impl Mesh {
             file: file.to_owned(),
             origin: Mutex::new(origin.clone()),
             workers,
+            upgrade_folder: snapshot.upgrade_folder.clone(),
             admin: Workers::start("diwan-admin", Some(1)).map_err(fail)?,
             state: Mutex::new(state),
             reloads_failed: AtomicU64::new(0),
@@ -168,6 +174,9 @@ impl Mesh {
             }),
         });
         inner.take_over(snapshot.clone())?;
+        // Close the ports that only the previous process had.
+        inner.lock().inherited.clear();
+
         let took_over = before.is_some();
         if let Some(mut channel) = before {
             channel.ready().map_err(fail)?;
@@ -293,12 +302,33 @@ impl Inner {
         let mut origin = current.clone();
         origin.content = content.or(origin.content);
         let count = |_: &Vec<Diagnostic>| _ = self.reloads_failed.fetch_add(1, Relaxed);
-        let (snapshot, problems) = load(&origin, Some(&self.snapshot())).inspect_err(count)?;
+        let (snapshot, mut problems) = load(&origin, Some(&self.snapshot())).inspect_err(count)?;
+        problems.extend(self.check_upgrade_folder(&snapshot).inspect_err(count)?);
         self.take_over(Arc::new(snapshot)).inspect_err(count)?;
 
         *current = origin;
         tracing::info!(file = %self.file, "configuration reloaded");
         Ok(problems)
+    }
+
+    /// Returns a warning if `uds_dir` has changed, and fails if the proxy could not restart with it.
+    fn check_upgrade_folder(
+        &self,
+        snapshot: &Snapshot,
+    ) -> Result<Option<Diagnostic>, Vec<Diagnostic>> {
+        if snapshot.upgrade_folder == self.upgrade_folder {
+            return Ok(None);
+        }
+        if let Some(folder) = &snapshot.upgrade_folder {
+            diwan_directories::create_durably(Path::new(folder))
+                .map_err(|error| uds_dir_error(&self.file, folder, &error))?;
+        }
+
+        let text = "uds_dir: the change applies only after a restart".to_owned();
+        Ok(Some(Diagnostic {
+            fatal: false,
+            ..Diagnostic::error(&self.file, text)
+        }))
     }
 
     /// Applies a configuration. Opens all new ports first, and publishes the snapshot to the
@@ -498,4 +528,11 @@ fn wanted_pages(snapshot: &Snapshot) -> Vec<(SocketAddr, Pages)> {
         (address, Pages::Prometheus(prometheus.endpoint.clone()))
     });
     admin.into_iter().chain(prometheus).collect()
+}
+
+fn uds_dir_error(file: &str, folder: &str, error: &io::Error) -> Vec<Diagnostic> {
+    vec![Diagnostic::error(
+        file,
+        format!("uds_dir: {folder}: {error}"),
+    )]
 }

@@ -154,6 +154,10 @@ impl Matcher {
                 .collect();
         } else {
             matcher.read_headers(&section.sections("headers"))?;
+            if matcher.path.is_none() && matcher.headers.is_empty() {
+                // With a misspelt key as its only condition, the route would match every request.
+                section.mark_as_restriction();
+            }
         }
         Some(matcher)
     }

@@ -312,7 +312,7 @@ fn registry(api: &mut Api) {
     )
     .query::<ProxyQuery>()
     .list()
-    .returns::<ProxyList>();
+    .returns::<ProxyStatusList>();
     api.add(
         "GET /registry/v1/catalog",
         "List services by namespace and group",

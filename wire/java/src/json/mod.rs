@@ -348,7 +348,7 @@ mod tests {
             super::to_value(&json, Some(class), &types).map(|(value, _)| value)
         };
         let text = r#"{"id": 7, "amount": 9.9, "status": "PAID", "created": 5, "lines": [{"sku": "A", "price": 1}]}"#;
-        let wanted = r#"{"$class":"com.shop.facade.Types$Order","id":7,"amount":{"$decimal":"9.9"},"status":{"$class":"com.shop.facade.Types$Status","name":"PAID"},"created":{"$date":5},"lines":[{"$class":"com.shop.facade.Types$Line","sku":"A","price":{"$decimal":"1"}}]}"#;
+        let wanted = r#"{"$class":"com.shop.facade.Types$Order","id":7,"amount":{"$decimal":"9.9"},"status":{"$class":"com.shop.facade.Types$Status","name":"PAID"},"created":{"$date":5},"lines":[{"$class":"com.shop.facade.Types$Line","sku":"A","price":{"$decimal":"1"}}],"ext":{}}"#;
         assert_eq!(from_value(&of(text).unwrap()).to_string(), wanted);
         for (text, problem) in [
             (

@@ -269,7 +269,7 @@ mod tests {
 
         let (value, _) = crate::to_value(&json!({"index": null}), Some("x.Query"), &types).unwrap();
         let sent = crate::to_plain_json(&crate::from_value(&value));
-        assert_eq!(sent, r#"{"index":null,"order":"UP","size":20}"#);
+        assert_eq!(sent, r#"{"index":null,"order":{"name":"UP"},"size":20}"#);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use diwan::config::NacosOptions;
-use diwan_mesh::{Manager, read_password};
+use diwan_mesh::Manager;
 
 #[derive(Args)]
 pub(super) struct Managed {
@@ -61,8 +61,9 @@ impl Managed {
             .unwrap_or_else(|| "diwan-mesh".to_owned());
         nodes.labels.extend(self.label);
         if let Some((user, file)) = self.user.zip(self.password_file) {
-            let password = read_password(&file).map_err(|error| format!("{file}: {error}"))?;
-            nodes.login = Some((user, password));
+            nodes
+                .set_login_file(&user, &file)
+                .map_err(|error| format!("{file}: {error}"))?;
         }
 
         Ok(Some(Manager::connect(nodes, &group, self.state)?))

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use clap::Args;
 use diwan_admin::config::ReleaseList;
-use diwan_admin::proxies::{CONFIG_GROUP, ProxyList, ProxyQuery, ProxyStatus, data_id};
+use diwan_admin::proxies::{CONFIG_GROUP, ProxyQuery, ProxyStatus, ProxyStatusList, data_id};
 use diwan_terminal::columns;
 
 use crate::options::{Filter, Node};
@@ -40,7 +40,7 @@ impl Proxies {
             .query(&query)
             .query(&self.filter.query());
 
-        request.print(|list: ProxyList| {
+        request.print(|list: ProxyStatusList| {
             let mut text = format_overview(&self.node, &list.proxies);
             for proxy in list.proxies {
                 for problem in &proxy.problems {
