@@ -52,7 +52,8 @@ impl Inner {
     /// Receives the open connections of the previous process, and the responses to its in-flight
     /// requests.
     pub(super) fn adopt_connections(&self, mut channel: Channel) {
-        let (mut count, mut later) = (0, BTreeMap::new());
+        let mut count = 0;
+        let mut later = Callers::new();
         loop {
             match channel.receive_moving() {
                 Ok(Some(moving)) => {
@@ -86,9 +87,9 @@ impl Inner {
                 mut connection,
             }) => {
                 if number > 0 {
-                    let (answers, to_write) = mpsc::unbounded_channel();
+                    let (responses, to_write) = mpsc::unbounded_channel();
                     connection.answers = Some(LateAnswers { number, to_write });
-                    later.insert(number, answers);
+                    later.insert(number, responses);
                 }
                 let state = self.lock();
                 let mut ports = state.ports.values();
@@ -99,8 +100,8 @@ impl Inner {
                 }
             }
             Moving::Answer(number, answer) => {
-                if let Some(answers) = later.get(&number) {
-                    let _ = answers.send(answer);
+                if let Some(responses) = later.get(&number) {
+                    let _ = responses.send(answer);
                 }
             }
             Moving::Answered(number) => drop(later.remove(&number)),
@@ -146,11 +147,12 @@ impl Inner {
         let within = snapshot.graceful_timeout;
         for port in ports.into_values() {
             let to = to.clone();
-            self.admin.spawn(0, move || release(port, within, to));
+            self.admin.spawn(0, move || release_port(port, within, to));
         }
         drop(to);
         let mut until = Some(Instant::now() + within);
-        let (mut failure, mut later) = (None, Callers::new());
+        let mut failure = None;
+        let mut later = Callers::new();
         let mut due = Vec::new();
         loop {
             let left = |until: Instant| until.saturating_duration_since(Instant::now());
@@ -214,24 +216,24 @@ impl Inner {
 const LAST_ANSWERS: Duration = Duration::from_secs(1);
 
 /// Releases a port's connections, and their pending responses, to the handover channel.
-async fn release(port: Port, within: Duration, to: Sender<Moving>) {
+async fn release_port(port: Port, within: Duration, to: Sender<Moving>) {
     let (one, mut released) = mpsc::unbounded_channel();
     let address = port.listener.address.clone();
     drop(port.socket);
     // Sending cannot fail, because the receiver reads until all senders are dropped.
     let send = |mut connection: diwan_net::Released| {
-        let answers = connection.answers.take();
-        let number = answers.as_ref().map_or(0, |answers| answers.number);
+        let responses = connection.answers.take();
+        let number = responses.as_ref().map_or(0, |responses| responses.number);
         let moved = Moved {
             address: address.clone(),
             number,
             connection,
         };
         let _ = to.send(Moving::Connection(moved));
-        if let Some(mut answers) = answers {
+        if let Some(mut responses) = responses {
             let to = to.clone();
             tokio::task::spawn_local(async move {
-                while let Some(answer) = answers.to_write.recv().await {
+                while let Some(answer) = responses.to_write.recv().await {
                     let _ = to.send(Moving::Answer(number, answer));
                 }
                 let _ = to.send(Moving::Answered(number));

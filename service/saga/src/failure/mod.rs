@@ -58,7 +58,7 @@ pub(crate) enum Failure {
     Status(u16),
 }
 
-/// What a failure shows about the effect of a call.
+/// The effect that a failed call can have had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     /// This attempt had no effect, but an earlier one may have had.

@@ -178,7 +178,7 @@ impl Types {
             values.entry(name.as_str()).or_insert(value);
         }
 
-        // A static field of another class cannot be told from an enum constant without that class.
+        // Every static field is stored as `$enum`, because only its own class shows whether it is one.
         let is_constant = |name: &str| {
             let (class, name) = name.rsplit_once('.').unwrap_or_default();
             self.constants(class)
