@@ -1158,12 +1158,6 @@ export interface ProxyList {
   total: number | null;
 }
 
-export interface ProxyList2 {
-  proxies: ProxyStatus[];
-  more: boolean;
-  total: number | null;
-}
-
 /** The log in which one proxy stores its commit decisions. */
 export interface ProxyLog {
   log: string;
@@ -1189,6 +1183,8 @@ export interface ProxyStatus {
   namespace: string;
   group: string;
   ip: string;
+  /** The time of the report on the proxy's clock, in milliseconds since 1970. */
+  reported_ms: number;
   /** The MD5 of the file that the proxy runs. Null until it has accepted one. */
   accepted: string | null;
   /** The MD5 of the newest file, if the proxy has rejected it. */
@@ -1206,6 +1202,12 @@ export interface ProxyStatus {
   routes: ProxyRoute[];
   /** The first 1,000 hosts. Unhealthy ones come first. */
   hosts: ProxyHost[];
+}
+
+export interface ProxyStatusList {
+  proxies: ProxyStatus[];
+  more: boolean;
+  total: number | null;
 }
 
 export interface PushSwitch {
