@@ -27,6 +27,7 @@ async fn a_host_receives_only_paths_that_every_server_reads_as_the_rules_did() {
         ]))],
         "routes": [
             { "match": { "regex": "^/internal/[a-z]+$" }, "direct_response": { "status": 403 } },
+            { "match": { "variables": [{ "name": "x-mosn-path", "value": "/env" }] }, "direct_response": { "status": 403 } },
             { "match": { "prefix": "/files" }, "route": { "cluster_name": "app", "prefix_rewrite": "/static/" } },
             { "route": { "cluster_name": "app" } },
         ],
@@ -62,6 +63,7 @@ async fn a_host_receives_only_paths_that_every_server_reads_as_the_rules_did() {
         ("/admin", "401"),
         ("/graphql/", "401"),
         ("/Internal/keys/", "403"),
+        ("/ENV/", "403"),
     ] {
         let reply = web.get(target, &[]).await;
         let outcome = if reply.status == 200 {

@@ -40,6 +40,8 @@ struct VariableMatch {
     variable: Variable,
     /// The pattern, without which the condition is false.
     value: Option<Pattern>,
+    /// The same pattern for loose matching, if the route denies access by the path.
+    denied_path: Option<PathMatch>,
     /// Whether `or` instead of `and` joins this condition to the next.
     is_or: bool,
 }
@@ -144,7 +146,7 @@ impl Matcher {
             let conditions = section.sections("variables");
             matcher.variables = conditions
                 .iter()
-                .map(VariableMatch::read)
+                .map(|condition| VariableMatch::read(condition, is_denial))
                 .collect::<Option<_>>()?;
         } else if matcher.path.is_none() && section.has("dsl_expressions") {
             matcher.expressions = section
@@ -262,7 +264,7 @@ impl HeaderMatch {
 }
 
 impl VariableMatch {
-    fn read(section: &Section<'_>) -> Option<Self> {
+    fn read(section: &Section<'_>, is_denial: bool) -> Option<Self> {
         let text = section
             .text("value")
             .map(|value| Pattern::Text(value.to_owned()));
@@ -274,8 +276,18 @@ impl VariableMatch {
         if model != "and" && model != "or" {
             section.error("model", format!("{model:?} is neither \"and\" nor \"or\""));
         }
+
+        let variable = read_variable(section, "name")?;
+        let denies_path = is_denial && matches!(variable, Variable::Path | Variable::RawPath);
+        let denied_path = match value.as_ref().filter(|_| denies_path) {
+            Some(Pattern::Text(path)) => Some(PathMatch::Exact(path.clone())),
+            Some(Pattern::Regex(regex)) => PathMatch::read_pattern(section, regex.as_str()),
+            Some(Pattern::Any) | None => None,
+        };
+
         Some(Self {
-            variable: read_variable(section, "name")?,
+            variable,
+            denied_path,
             value,
             is_or: model == "or",
         })
@@ -286,6 +298,11 @@ impl VariableMatch {
         self.value
             .as_ref()
             .is_some_and(|pattern| pattern.matches(&value))
+            || self
+                .denied_path
+                .as_ref()
+                .zip(request.path())
+                .is_some_and(|(denied, path)| denied.matches_loosely(path))
     }
 }
 
