@@ -3,7 +3,7 @@
 /// A function that the Go compiler links into every module, and whose name it keeps.
 const GO_RUNTIME_MARKER: &[u8] = b"runtime.goexit";
 /// The most fuel that a body can add. It limits the time for which an endless loop blocks a worker.
-const BODY_FUEL_MAX: u64 = 4_000_000_000;
+const BODY_FUEL_MAX: u64 = 12_000_000_000;
 /// Start-up gets this multiple of the fuel of a callback.
 const START_FACTOR: u64 = 50;
 
@@ -20,7 +20,7 @@ impl Fuel {
         if memchr::memmem::find(module, GO_RUNTIME_MARKER).is_some() {
             Self {
                 per_callback: configured.unwrap_or(400_000_000),
-                per_body_byte: 30_000,
+                per_body_byte: 100_000,
             }
         } else {
             Self {
