@@ -40,7 +40,7 @@ struct VariableMatch {
     variable: Variable,
     /// The pattern, without which the condition is false.
     value: Option<Pattern>,
-    /// The same pattern for loose matching, if the route denies access by the path.
+    /// A copy of the pattern that ignores letter case and a trailing slash, if the route denies a path.
     denied_path: Option<PathMatch>,
     /// Whether `or` instead of `and` joins this condition to the next.
     is_or: bool,
