@@ -3,8 +3,7 @@
 //! A server matches signatures exactly and executes nothing if none matches. It is therefore safe
 //! to try other signatures that fit the arguments. The signature that matches is cached.
 
-use std::borrow::Cow;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
 use diwan_hessian::{Throwable, Value};
@@ -12,7 +11,7 @@ use diwan_rpc::{ErrorKind, RpcError};
 use serde_json::Value as Json;
 
 use diwan_java::Types;
-use diwan_java::{Guess, guess, to_value, with_doubles};
+use diwan_java::{Guess, alternatives_with_doubles, guess, to_value};
 
 /// Maximum number of signatures to try before reporting that the method does not exist.
 const ASKED_MAX: usize = 400;
@@ -22,8 +21,6 @@ const UNREAD_MAX: usize = 16;
 /// tried for each count.
 const FILLED_MAX: usize = 2;
 const FILLED_ASKED_MAX: usize = 100;
-/// Maximum number of fields that are tried as doubles separately. Further fields follow the last one.
-const DOUBLE_FIELDS_MAX: usize = 5;
 /// Maximum number of cached signatures per method name and argument count.
 const OVERLOADS_MAX: usize = 8;
 /// Maximum number of cached methods.
@@ -121,13 +118,14 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
         let mut signatures = self.signatures(found).into_iter();
         let mut again = None;
         while let Some(types) = again.take().or_else(|| signatures.next()) {
-            let (signature, values) = match self.values(&types, Cow::Borrowed) {
-                Ok(both) => both,
-                Err(why) => {
-                    misfit.get_or_insert(why);
-                    continue;
-                }
-            };
+            let (signature, values) =
+                match self.values(&types, self.arguments.iter().map(J::as_ref)) {
+                    Ok(both) => both,
+                    Err(why) => {
+                        misfit.get_or_insert(why);
+                        continue;
+                    }
+                };
             if asked.contains(&signature) {
                 continue;
             }
@@ -186,50 +184,34 @@ impl<J: AsRef<Json>> MethodCall<'_, J> {
         })
     }
 
-    /// Returns the arguments with doubles in place of decimals such as 19.90, because a field whose
-    /// type is unknown may be a `double`. Fewer doubles come first, so that a `BigDecimal` next to
-    /// them keeps its scale.
+    /// Returns the distinct values that differ from the exact ones by having doubles.
     fn alternatives_with_doubles(&self, types: &[String]) -> Vec<Vec<Value<'static>>> {
-        let mut fields = BTreeSet::new();
-        for argument in self.arguments {
-            with_doubles(argument.as_ref(), &mut |name| {
-                fields.insert(name.to_owned())
-            });
-        }
-        let mut selections: Vec<u32> = (0..1 << fields.len().min(DOUBLE_FIELDS_MAX)).collect();
-        selections.sort_by_key(|selection| selection.count_ones());
+        let exact: Vec<Json> = self.arguments.iter().map(J::as_ref).cloned().collect();
 
         let mut alternatives = Vec::new();
-        for selection in selections {
-            let is_selected = |name: &str| {
-                let index = fields.iter().position(|field| field == name);
-                index.is_some_and(|index| selection >> index.min(DOUBLE_FIELDS_MAX - 1) & 1 == 1)
-            };
-            let relax = |argument: &Json| match guess(argument) {
-                Guess::Said(class) if class == "java.math.BigDecimal" => argument.clone(),
-                _ => with_doubles(argument, &mut &is_selected),
-            };
-            if let Ok((_, values)) = self.values(types, |it| Cow::Owned(relax(it)))
+        for arguments in [exact.clone()]
+            .into_iter()
+            .chain(alternatives_with_doubles(exact))
+        {
+            if let Ok((_, values)) = self.values(types, arguments.iter())
                 && !alternatives.contains(&values)
             {
                 alternatives.push(values);
             }
         }
-
-        // The first one has no doubles, and has been sent already.
         alternatives.into_iter().skip(1).collect()
     }
 
     fn values<'j>(
-        &'j self,
+        &self,
         types: &[String],
-        prepare: impl Fn(&'j Json) -> Cow<'j, Json>,
+        mut arguments: impl Iterator<Item = &'j Json>,
     ) -> Result<(Vec<String>, Vec<Value<'static>>), String> {
         let mut signature = Vec::with_capacity(types.len());
         let mut values = Vec::with_capacity(types.len());
         for (number, of) in types.iter().enumerate() {
-            let argument = self.arguments.get(number).map_or(&Json::Null, J::as_ref);
-            let converted = to_value(&prepare(argument), Some(of), self.types);
+            let argument = arguments.next().unwrap_or(&Json::Null);
+            let converted = to_value(argument, Some(of), self.types);
             let (value, of) = converted.map_err(|why| format!("argument {}: {why}", number + 1))?;
             values.push(value);
             signature.push(of);

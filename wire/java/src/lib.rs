@@ -13,7 +13,7 @@ mod types;
 pub use generate::{GenerateError, Generated, Generator};
 pub use generic::{TooComplex, generalize, realize};
 pub use json::{
-    ConversionError, Guess, convert_text, from_plain_json, from_value, from_value_as_before, guess,
-    parse_exact_json, parse_plain_json, to_plain_json, to_value, with_doubles,
+    ConversionError, Guess, alternatives_with_doubles, convert_text, from_plain_json, from_value,
+    from_value_as_before, guess, parse_exact_json, parse_plain_json, to_plain_json, to_value,
 };
 pub use types::{JarError, Types};

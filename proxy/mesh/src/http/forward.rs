@@ -334,7 +334,7 @@ impl Forwarding<'_> {
                 codec,
                 service,
                 frame,
-                alternative,
+                json_arguments,
             } => {
                 let (cluster, group) = self.cluster(record, &service).await?;
                 let send = async |frame: &[u8]| {
@@ -364,10 +364,18 @@ impl Forwarding<'_> {
                 };
 
                 let response = send(&frame).await?;
-                match alternative {
-                    Some(frame) if response.status == 400 => send(&frame).await,
-                    _ => Ok(response),
+                if response.status != 400 {
+                    return Ok(response);
                 }
+
+                let alternatives = transcoder.alternative_frames(&head, json_arguments, within);
+                for alternative in alternatives.filter(|alternative| *alternative != frame) {
+                    let response = send(&alternative).await?;
+                    if response.status != 400 {
+                        return Ok(response);
+                    }
+                }
+                Ok(response)
             }
         }
     }

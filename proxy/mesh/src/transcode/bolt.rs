@@ -46,7 +46,7 @@ pub(super) fn raw_request(
             .unwrap_or_default()
             .into_owned(),
         frame,
-        alternative: None,
+        json_arguments: Vec::new(),
     })
 }
 
@@ -98,7 +98,7 @@ pub(super) fn request(call: &Invocation<'_>) -> Result<Transcoded, Failure> {
         codec: BOLT,
         service,
         frame,
-        alternative: None,
+        json_arguments: Vec::new(),
     })
 }
 

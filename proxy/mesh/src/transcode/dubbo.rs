@@ -54,7 +54,7 @@ pub(super) fn request(call: &Invocation<'_>) -> Transcoded {
         codec: DUBBO,
         service: method.service.clone(),
         frame,
-        alternative: None,
+        json_arguments: Vec::new(),
     }
 }
 

@@ -6,7 +6,9 @@ use std::path::Path;
 
 use diwan_generic::{parse_method, read_types};
 use diwan_hessian::{Throwable, Value};
-use diwan_java::{Types, from_value, parse_exact_json, to_plain_json, to_value, with_doubles};
+use diwan_java::{
+    Types, alternatives_with_doubles, from_value, parse_exact_json, to_plain_json, to_value,
+};
 use serde_json::{Map, Value as Json, json};
 
 use super::query::query_arguments;
@@ -123,23 +125,28 @@ impl Gateway {
         let arguments = method.arguments(parse_json(body, parse_exact_json)?, from_query)?;
         let mut call = self.encode(method, &arguments, head, timeout_ms)?;
 
-        // A field whose type is unknown may be a `double`, which does not accept the decimal 19.90.
-        let relax = |json: &Json| {
-            if is_exact_number(json) {
-                json.clone()
-            } else {
-                with_doubles(json, &mut |_| true)
-            }
-        };
-        let relaxed: Vec<_> = arguments.iter().map(relax).collect();
-        if relaxed != arguments
-            && let Transcoded::Call { alternative, .. } = &mut call
-            && let Ok(Transcoded::Call { frame, .. }) =
-                self.encode(method, &relaxed, head, timeout_ms)
-        {
-            *alternative = Some(frame);
+        if let Transcoded::Call { json_arguments, .. } = &mut call {
+            *json_arguments = arguments;
         }
         Ok(call)
+    }
+
+    /// Returns further frames for a request whose decimals the server could not decode.
+    pub(super) fn alternative_frames(
+        &self,
+        head: &RequestHead,
+        arguments: Vec<Json>,
+        timeout_ms: i32,
+    ) -> impl Iterator<Item = Vec<u8>> {
+        let path = head.target.split('?').next().unwrap_or_default();
+        let method = self.methods.get(&*path::normalize(path));
+
+        alternatives_with_doubles(arguments).filter_map(move |arguments| {
+            match self.encode(method?, &arguments, head, timeout_ms) {
+                Ok(Transcoded::Call { frame, .. }) => Some(frame),
+                _ => None,
+            }
+        })
     }
 
     fn encode(

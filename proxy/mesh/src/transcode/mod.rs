@@ -54,8 +54,7 @@ pub(crate) enum Transcoded {
         codec: &'static dyn Codec,
         service: String,
         frame: Vec<u8>,
-        /// The frame to send if the server cannot decode the first, and so has not executed it.
-        alternative: Option<Vec<u8>>,
+        json_arguments: Vec<serde_json::Value>,
     },
     Grpc {
         head: RequestHead,
@@ -192,6 +191,21 @@ impl Transcoder {
             Self::Grpc(gateway) => gateway.request(head, &body, timeout_ms),
             Self::RawBolt | Self::Version(_) => bolt::raw_request(head, &body, timeout_ms),
         }
+    }
+
+    /// Returns the frames to try if the server cannot decode the first, and so has not executed it.
+    pub(crate) fn alternative_frames(
+        &self,
+        head: &RequestHead,
+        arguments: Vec<serde_json::Value>,
+        timeout: Duration,
+    ) -> impl Iterator<Item = Vec<u8>> {
+        let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
+        let frames = match self {
+            Self::Java(gateway) => Some(gateway.alternative_frames(head, arguments, timeout_ms)),
+            _ => None,
+        };
+        frames.into_iter().flatten()
     }
 
     /// Converts the response frame of a [`Transcoded::Call`].

@@ -1,5 +1,6 @@
 //! Conversion between human-readable JSON and Hessian values.
 
+mod doubles;
 mod markers;
 mod parse;
 mod plain;
@@ -12,8 +13,9 @@ use std::fmt::Write;
 use diwan_hessian::{Kind, Value, ValueRef};
 use serde_json::{Map, Number, Value as Json};
 
+pub use doubles::alternatives_with_doubles;
 use markers::single;
-pub use parse::{parse_exact_json, parse_plain_json, with_doubles};
+pub use parse::{parse_exact_json, parse_plain_json};
 pub use plain::{from_plain_json, to_plain_json};
 pub use to_java::{ConversionError, Guess, convert_text, guess, to_value};
 
@@ -275,6 +277,16 @@ mod tests {
             assert_eq!(guessed, signature, "{text}");
             assert_eq!(from_value(&value).to_string(), text);
         }
+    }
+
+    #[test]
+    fn a_type_key_in_the_data_of_a_map_is_kept() {
+        let json = serde_json::json!({"events": [{"@type": "org.example.Paid", "id": 7}]});
+        let declared = "java.util.Map<java.lang.String,java.lang.Object>";
+
+        let (value, _) = to_value(&json, Some(declared)).unwrap();
+
+        assert_eq!(to_plain_json(&from_value(&value)), json.to_string());
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use serde_json::{Number, Value as Json};
 
-use super::markers::{escape, marker_in};
+use super::markers::escape;
 
 /// Maximum number of marked numbers in one text. Each needs a few hundred bytes of memory.
 const MARKERS_MAX: usize = 500_000;
@@ -94,46 +94,6 @@ fn marker_of(number: &str) -> Option<&'static str> {
     (!is_kept).then_some("$decimal")
 }
 
-/// Replaces each `$decimal` by a double if that changes only its notation, as from 19.90 to 19.9.
-///
-/// `is_double` selects the numbers by the name of their field.
-pub fn with_doubles(json: &Json, is_double: &mut dyn FnMut(&str) -> bool) -> Json {
-    field_with_doubles("", json, is_double)
-}
-
-fn field_with_doubles(name: &str, json: &Json, is_double: &mut dyn FnMut(&str) -> bool) -> Json {
-    match json {
-        Json::Array(items) => items
-            .iter()
-            .map(|item| field_with_doubles(name, item, is_double))
-            .collect(),
-        Json::Object(fields) => match marker_in(fields) {
-            Some(("$decimal", Json::String(text))) => {
-                let double = as_double(text).filter(|_| is_double(name));
-                double.map_or_else(|| json.clone(), Json::from)
-            }
-            _ => {
-                let fields = fields.iter();
-                let fields = fields
-                    .map(|(key, value)| (key.clone(), field_with_doubles(key, value, is_double)));
-                Json::Object(fields.collect())
-            }
-        },
-        other => other.clone(),
-    }
-}
-
-fn as_double(text: &str) -> Option<f64> {
-    let significant_digits = |text: &str| {
-        let mantissa = text.split(['e', 'E']).next().unwrap_or_default();
-        let digits = mantissa.replace(['+', '-', '.'], "");
-        digits.trim_matches('0').to_owned()
-    };
-
-    let double: f64 = text.parse().ok()?;
-    (significant_digits(&format!("{double:e}")) == significant_digits(text)).then_some(double)
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
@@ -153,14 +113,6 @@ mod tests {
 
         assert_eq!(parse_exact_json(text).unwrap(), expected);
         assert!(parse_exact_json(br#"["1"#).is_err());
-    }
-
-    #[test]
-    fn a_decimal_becomes_a_double_only_without_losing_a_digit() {
-        let parsed = parse_exact_json(br#"{"a":[19.90,0.00,1E3,1234567890.12345678]}"#).unwrap();
-        let expected = json!({"a": [19.9, 0.0, 1000.0, {"$decimal": "1234567890.12345678"}]});
-        assert_eq!(with_doubles(&parsed, &mut |name| name == "a"), expected);
-        assert_eq!(with_doubles(&parsed, &mut |name| name == "b"), parsed);
     }
 
     /// Generates compact JSON with awkward numbers, and with keys that look like markers.

@@ -4,7 +4,7 @@
 use diwan_hessian::{BigInteger, Decoder, Dialect, Encoder, Value, array_class, element_of};
 use serde_json::{Map, Number, Value as Json};
 
-use super::markers::{class_of_marker, is_class_key, marker_in};
+use super::markers::{class_of_marker, escape, is_class_key, marker_in};
 use super::time;
 use crate::types::{Types, of_type, raw};
 
@@ -421,7 +421,11 @@ fn of_object(
         let entries = fields.iter();
         let entries = entries.filter(|(key, value)| !names_jdk_class(key, value));
         let entries = entries.map(|(key, json)| {
-            let value = convert(json, of(1), types).map_err(|why| format!("{key}: {why}"))?;
+            let data = of(1)
+                .filter(|class| is_any(class))
+                .map(|_| escape_unknown_types(json, types));
+            let value = convert(data.as_ref().unwrap_or(json), of(1), types)
+                .map_err(|why| format!("{key}: {why}"))?;
             Ok((convert(&Json::from(key.as_str()), of(0), types)?, value))
         });
         return Ok(Value::map(
@@ -450,6 +454,32 @@ fn of_object(
         values.push((name, value.map_err(|why| format!("{class}.{name}: {why}"))?));
     }
     Ok(Value::object(class, values))
+}
+
+/// Keeps `@type` as an ordinary key unless it names a known class. JSON-LD and Protobuf use the same
+/// key in their data.
+fn escape_unknown_types(json: &Json, types: &Types) -> Json {
+    match json {
+        Json::Array(items) => items
+            .iter()
+            .map(|item| escape_unknown_types(item, types))
+            .collect(),
+        Json::Object(fields) if !fields.contains_key("$class") => {
+            let class = fields.get("@type").and_then(Json::as_str);
+            if class.is_some_and(|class| types.is_object(class) || class.starts_with("java.")) {
+                return json.clone();
+            }
+
+            let fields = fields.iter();
+            let fields =
+                fields.map(|(key, value)| (key.clone(), escape_unknown_types(value, types)));
+            match class {
+                Some(_) => escape(fields.collect()),
+                None => Json::Object(fields.collect()),
+            }
+        }
+        _ => json.clone(),
+    }
 }
 
 fn is_list_of_maps(json: &Json) -> bool {
