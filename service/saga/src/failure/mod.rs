@@ -89,7 +89,7 @@ const STATUS_CLASSES: [(u16, &str); 16] = [
     (504, "GatewayTimeout"),
 ];
 /// One status for each further combination of class, kind and effect.
-const OTHER_STATUSES: [u16; 5] = [303, 402, 408, 425, 524];
+const OTHER_STATUSES: [u16; 6] = [303, 402, 408, 425, 499, 524];
 
 impl Failure {
     /// Returns the failures of a binding. Every other HTTP status is equivalent to one of them.
@@ -186,7 +186,8 @@ impl Failure {
     fn former_class(self) -> Option<&'static str> {
         match self {
             Self::NotCalled => Some(SOFA_ROUTE),
-            Self::Status(408 | 499 | 502..=504) => Some(SOFA),
+            Self::Status(408 | 502..=504) => Some(SOFA),
+            Self::Status(499) => Some("org.springframework.web.client.RestClientResponseException"),
             Self::Status(_) => None,
             _ => Some(SOFA),
         }
@@ -248,6 +249,12 @@ mod tests {
             (Binding::Bolt, Failure::Timeout, SOFA_TIMEOUT.into(), true),
             (Binding::Bolt, Failure::Timeout, DUBBO.into(), false),
             (Binding::Http, Failure::Status(503), SOFA.into(), true),
+            (
+                Binding::Http,
+                Failure::Status(499),
+                spring("RestClientResponseException"),
+                true,
+            ),
             (
                 Binding::Http,
                 Failure::Status(409),
