@@ -15,13 +15,27 @@ pub(super) fn hessian_body<'f>(
 ) -> Result<(Form, Cow<'f, [u8]>), String> {
     match frame.head.serialization {
         HESSIAN2 => Ok((Form::Hessian(Dialect::Final), frame.body.into())),
-        FASTJSON2 => match to_hessian(frame.body, limits) {
+        FASTJSON2 => match to_hessian(&with_plain_result_type(frame.body), limits) {
             Ok(body) => Ok((Form::Fastjson2, body.into())),
             Err(error) => Err(error.to_string()),
         },
         other => Err(format!(
             "unsupported serialization {other}: set prefer-serialization to hessian2"
         )),
+    }
+}
+
+/// Replaces the `byte` with which Java starts a result by an `int`. A converted `byte` is an object,
+/// which would also shift the class and reference numbers of the value after it.
+fn with_plain_result_type(body: &[u8]) -> Cow<'_, [u8]> {
+    const BYTE_TAG: u8 = 0xbd;
+
+    // Each value follows its length. A small `int` is its own encoding.
+    match body {
+        [0, 0, 0, 2, BYTE_TAG, result_type @ 0..=5, rest @ ..] => {
+            [&[0, 0, 0, 1, *result_type], rest].concat().into()
+        }
+        _ => body.into(),
     }
 }
 
@@ -32,4 +46,25 @@ pub(super) fn convert_frame(hessian: &[u8]) -> Result<Vec<u8>, Error> {
     from_hessian(body, &mut frame)?;
     set_serialization(&mut frame, FASTJSON2);
     Ok(frame)
+}
+
+#[cfg(test)]
+mod tests {
+    use diwan_dubbo::read_result;
+    use diwan_hessian::Decoder;
+
+    use super::*;
+
+    #[test]
+    fn the_value_of_a_result_from_java_can_be_decoded_alone() {
+        let result_type = [0, 0, 0, 2, 0xbd, 1];
+        let value = [0, 0, 0, 2, 0xbd, 7];
+        let body = [result_type, value].concat();
+
+        let hessian = to_hessian(&with_plain_result_type(&body), Limits::default()).unwrap();
+        let result = read_result(&hessian, Limits::default(), |_, _| ()).unwrap();
+
+        let mut decoder = Decoder::with(result.value, Some(Dialect::Final), Limits::default());
+        assert_eq!(decoder.get::<i8>().unwrap(), 7);
+    }
 }
