@@ -35,10 +35,7 @@ pub use catalog::{CatalogRead, CatalogRows, DDL_RECORD_PREFIX};
 pub use lexer::first_statement;
 pub use logical_names::LogicalNames;
 pub use merge::{Column, Format, Merger, RowMerge, Step, write_row};
-pub use plan::{
-    Access, Action, Argument, Assignment, Command, Context, FoundRows, Guard, LastId, Merge, Part,
-    Plan, Prepared, Rejection, Target, Value,
-};
+pub use plan::*;
 pub use planner::{
     Federation, Fragment, FragmentRows, JoinKeys, Keys, Planner, Qualifier, Subquery, Worker,
 };
