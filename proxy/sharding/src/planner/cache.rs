@@ -18,7 +18,7 @@ type Parsed = HashMap<Box<[u8]>, Arc<Statement>>;
 /// A two-generation cache. Entries that were not used while the young generation filled up are
 /// evicted.
 #[derive(Debug)]
-pub(super) struct Cache {
+pub(crate) struct Cache {
     bytes_max: usize,
     generations: Mutex<Generations>,
 }
@@ -38,7 +38,7 @@ impl Cache {
         }
     }
 
-    pub(super) fn parse(&self, lexed: &Lexed<'_>) -> Result<Arc<Statement>, Rejection> {
+    pub(crate) fn parse(&self, lexed: &Lexed<'_>) -> Result<Arc<Statement>, Rejection> {
         if lexed.tokens.len() > TOKENS_MAX || self.bytes_max == 0 {
             return syntax::parse(lexed).map(Arc::new);
         }

@@ -39,15 +39,15 @@ pub use qualifiers::Qualifier;
 /// Statement planner, shared by all sessions of a logical database.
 #[derive(Debug)]
 pub struct Planner {
-    rules: Rules,
-    database: String,
-    schema: RwLock<Arc<Schema>>,
-    keys: Keys,
-    cache: Cache,
-    names: Arc<LogicalNames>,
+    pub(crate) rules: Rules,
+    pub(crate) database: String,
+    pub(crate) schema: RwLock<Arc<Schema>>,
+    pub(crate) keys: Keys,
+    pub(crate) cache: Cache,
+    pub(crate) names: Arc<LogicalNames>,
     /// Whether the server's own `information_schema` is correct for clients.
-    is_transparent: bool,
-    is_mariadb: bool,
+    pub(crate) is_transparent: bool,
+    pub(crate) is_mariadb: bool,
 }
 
 /// A statement and everything that its plan depends on.
@@ -128,7 +128,7 @@ impl Planner {
         *self.schema.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(schema);
     }
 
-    fn schema(&self) -> Arc<Schema> {
+    pub(crate) fn schema(&self) -> Arc<Schema> {
         self.schema
             .read()
             .unwrap_or_else(PoisonError::into_inner)
@@ -189,7 +189,11 @@ impl Planner {
         })
     }
 
-    fn read<'s>(&self, sql: &'s [u8], context: &Context) -> Result<Lexed<'s>, Rejection> {
+    pub(crate) fn read<'s>(
+        &self,
+        sql: &'s [u8],
+        context: &Context,
+    ) -> Result<Lexed<'s>, Rejection> {
         let lexed = Lexed::read(sql, context)?;
         if lexed.tokens.is_empty() {
             return Err(Rejection::new(1065, b"42000", "Query was empty", ""));
