@@ -183,6 +183,13 @@ impl Packets {
         }
     }
 
+    /// Frees the buffers if a large message has grown them.
+    pub(crate) fn trim(&mut self) {
+        if self.output.capacity() > OUTPUT_BYTES || self.input.try_reclaim(4 * READ_BYTES) {
+            self.rest();
+        }
+    }
+
     /// Waits until the peer closes the connection. Input that arrives meanwhile is kept.
     pub(crate) async fn closed(&mut self) {
         while self.input.len() < READ_BYTES {

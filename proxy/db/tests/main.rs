@@ -9,6 +9,8 @@ mod kills;
 mod logins;
 mod money;
 mod prepared;
+mod privileges;
+mod protection;
 mod replicas;
 mod sessions;
 mod support;

@@ -18,7 +18,7 @@ fn as_one_database(name: &str, test: impl Fn(&mut Client)) {
 }
 
 /// Builds a bulk execution whose rows each have an ID and NULL.
-fn bulk(statement: u32, ids: impl IntoIterator<Item = i64>) -> Vec<u8> {
+pub fn bulk(statement: u32, ids: impl IntoIterator<Item = i64>) -> Vec<u8> {
     let mut payload = vec![Command::STMT_BULK_EXECUTE];
     payload.extend(statement.to_le_bytes());
     payload.extend([128, 0, Kind::LONGLONG, 0, Kind::VAR_STRING, 0]);
@@ -117,7 +117,7 @@ fn parameters_of_a_refused_statement_do_not_run_the_one_before() {
 
 #[test]
 #[ignore = "needs MariaDB"]
-fn bulks_in_opposite_orders_do_not_wait_for_each_others_connections() {
+pub fn bulks_in_opposite_orders_do_not_wait_for_each_others_connections() {
     let name = "bulk_orders";
     Running::start(name)
         .client()
@@ -134,4 +134,56 @@ fn bulks_in_opposite_orders_do_not_wait_for_each_others_connections() {
     for (client, _) in &mut both {
         assert_eq!(client.next().unwrap().done.affected_rows, 200);
     }
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_repeated_statement_follows_its_key_the_schema_and_the_session() {
+    as_one_database("repeated", |client| {
+        client.ok("INSERT INTO item (id) VALUES (0), (1), (2), (3)");
+        let select = client
+            .prepare("SELECT * FROM item WHERE id = ?")
+            .unwrap()
+            .statement;
+
+        for (change, column_count) in [("DO 0", 2), ("ALTER TABLE item ADD extra INT", 3)] {
+            client.ok(change);
+            for id in (0..4).cycle().take(12) {
+                let result = client.execute(select, &[number(id)]).unwrap();
+                assert_eq!(result.columns.len(), column_count);
+                assert_eq!(result.payloads[0][2..], id.to_le_bytes());
+            }
+        }
+
+        client.ok("SET sql_select_limit = 0");
+        assert!(
+            client
+                .execute(select, &[number(1)])
+                .unwrap()
+                .rows
+                .is_empty()
+        );
+    });
+}
+
+#[test]
+#[ignore = "needs MariaDB"]
+fn json_columns_have_extended_metadata() {
+    as_one_database("extended", |client| {
+        client.ok("ALTER TABLE item ADD document JSON");
+        client.ok("INSERT INTO item VALUES (1, 'a', '{}'), (2, 'b', '[]')");
+
+        for sql in [
+            "SELECT document, id FROM item WHERE id = 1",
+            "SELECT document, id FROM item ORDER BY name",
+            "SELECT a.document, b.id FROM item a JOIN item b ON b.id = a.id + 1",
+        ] {
+            let statement = client.prepare(sql).unwrap().statement;
+            for result in [client.ok(sql), client.execute(statement, &[]).unwrap()] {
+                assert_eq!(result.columns[0].extended, b"\x06\x01\x04json", "{sql}");
+                assert_eq!(result.columns[1].extended, [0], "{sql}");
+            }
+        }
+        assert_eq!(client.ok("SHOW DATABASES").columns[0].extended, [0]);
+    });
 }

@@ -194,6 +194,12 @@ impl CatalogRead {
                     Some(names.table(value).to_vec())
                 }
                 ("CONSTRAINT_NAME" | "INDEX_NAME", Some(table)) => names.constraint(value, table),
+                ("COLUMN_NAME", Some(table)) if self.view.name.starts_with("COLUMNS") => {
+                    match rules.protection.logical_column(names.table(table), value) {
+                        None => return,
+                        logical => logical,
+                    }
+                }
                 ("CONSTRAINT_NAME", None) => names.any_constraint(value),
                 ("UNIQUE_CONSTRAINT_NAME", _) => referenced
                     .as_ref()

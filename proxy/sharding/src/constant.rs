@@ -131,7 +131,7 @@ pub(crate) fn sets_last_insert_id(lexed: &Lexed<'_>) -> bool {
 
 /// Returns whether a collation belongs to utf8mb3 or utf8mb4. 0 means that the session has not
 /// specified one. Source: information_schema.COLLATIONS of MariaDB 10.11 and MySQL 8
-fn is_utf8(collation: u16) -> bool {
+pub(crate) fn is_utf8(collation: u16) -> bool {
     matches!(
         collation,
         0 | 33 | 45 | 46 | 83 | 192..=247 | 255..=323 | 576..=578 | 608..=610 | 1057 | 1069 | 1070 | 1107 | 1216..=1271 | 2048..

@@ -26,6 +26,12 @@ const RULES: &str = "rules:
     id: {type: HASH_MOD, props: {sharding-count: 2}}
   keyGenerators: {k: {type: UUID}}
 - !BROADCAST {tables: [t_c]}
+- !ENCRYPT
+  tables: {t_a: {columns: {n: {cipher: {name: n, encryptorName: aes}}}}}
+  encryptors: {aes: {type: AES, props: {aes-key-value: key}}}
+- !MASK
+  tables: {t_b: {columns: {n: {maskAlgorithm: ends}}}}
+  maskAlgorithms: {ends: {type: KEEP_FIRST_N_LAST_M, props: {first-n: 1, last-m: 1, replace-char: x}}}
 ";
 
 /// Returns a planner for a few small tables in two data sources.
@@ -75,6 +81,11 @@ pub fn fuzz_all(data: &[u8]) {
     if let Some(planner) = &*PLANNER {
         let _ = planner.prepare(sql, &context);
         let _ = planner.qualifiers(sql, &context);
+        let _ = planner.authorize(sql, &context, &[]);
+        let _ = planner.protect(sql, &parameters, &context);
+        let _ = planner
+            .route_template(sql, &context)
+            .map(|template| template.plan(planner, &parameters, &context));
         let _ = planner.subqueries(sql, &parameters, &context);
         let _ = planner.federate(sql, &parameters, &context, true);
         let _ = planner.names().definition(sql);
@@ -91,7 +102,8 @@ pub fn fuzz_all(data: &[u8]) {
     if let Some(planner) = std::str::from_utf8(sql).ok().and_then(planner) {
         let _ = planner.plan(b"SELECT * FROM t_a WHERE id = 1", &[], &context);
     }
-    let _ = Column::read(sql, mode & 8 != 0).map(|column| column.write());
+    let _ = Column::read(sql).map(|column| column.write());
+    Column::negotiate_extended(&mut sql.to_vec(), 0, mode & 8 != 0);
 }
 
 /// Feeds arbitrary bytes to a merger as rows.

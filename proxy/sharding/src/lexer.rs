@@ -66,7 +66,7 @@ impl Token {
 
 /// Collations in which a character's second byte can look like a backslash: big5, sjis, gbk, cp932
 /// and gb18030.
-const TWO_BYTES: [u16; 19] = [
+pub(crate) const TWO_BYTES: [u16; 19] = [
     1, 84, 1025, 1108, 13, 88, 1037, 1112, 28, 87, 1052, 1111, 95, 96, 1119, 1120, 248, 249, 250,
 ];
 
@@ -128,6 +128,11 @@ impl<'a> Lexed<'a> {
     /// Returns whether the token at `at` is one of these keywords or symbols.
     pub(crate) fn is_any(&self, at: usize, words: &[&str]) -> bool {
         words.iter().any(|word| self.is(at, word))
+    }
+
+    /// Returns whether the token before `at` is one of these keywords or symbols.
+    pub(crate) fn follows(&self, at: usize, words: &[&str]) -> bool {
+        at > 0 && self.is_any(at - 1, words)
     }
 
     /// Returns whether the token at `at` is a keyword or an identifier.

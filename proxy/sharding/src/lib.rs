@@ -10,6 +10,7 @@
 //! at `plan.rs`, then `planner/mod.rs`.
 
 mod algorithm;
+mod ambiguity;
 mod catalog;
 mod compound;
 #[cfg(test)]
@@ -25,8 +26,11 @@ mod merge;
 mod names;
 mod plan;
 mod planner;
+mod privileges;
+mod protection;
 mod rewrite;
 mod route;
+mod route_template;
 mod rules;
 mod schema;
 mod syntax;
@@ -39,6 +43,9 @@ pub use plan::*;
 pub use planner::{
     Federation, Fragment, FragmentRows, JoinKeys, Keys, Planner, Qualifier, Subquery, Worker,
 };
+pub use privileges::Denial;
+pub use protection::{Protected, ResultRules, ValueError, ValueRule};
 pub use rewrite::Written;
+pub use route_template::{RouteTemplate, TextSettings};
 pub use rules::{Diagnostic, Options, Rules};
 pub use schema::{NAMES_QUERY, SCHEMA_QUERY, Schema};

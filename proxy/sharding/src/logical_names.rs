@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use foldhash::fast::RandomState;
+
 use crate::merge::{read_text, write_text};
 use crate::rules::Rules;
 
@@ -18,7 +20,7 @@ pub struct LogicalNames {
     /// The physical databases whose names differ from the logical name.
     databases: Vec<String>,
     /// The logical name of each physical table whose name differs.
-    tables: HashMap<Vec<u8>, String>,
+    tables: HashMap<Vec<u8>, String, RandomState>,
 }
 
 /// Returns the name under which a shard stores a new foreign key or CHECK constraint. Such a name
@@ -50,7 +52,7 @@ pub(crate) fn stored_names(name: &str, logical: &str, physical: &str, node: usiz
 
 impl LogicalNames {
     pub(crate) fn new(rules: &Rules, database: &str, physical: &[String]) -> Self {
-        let mut tables = HashMap::new();
+        let mut tables = HashMap::default();
         for table in &rules.tables {
             for node in table.nodes.iter().filter(|node| *node.table != *table.name) {
                 // A server with `lower_case_table_names` reports the name in lower case.

@@ -4,6 +4,9 @@
 mod federation;
 mod merging;
 mod planning;
+mod privileges;
+mod protection;
+mod route_templates;
 mod rules;
 
 use diwan_document::{Node, parse};

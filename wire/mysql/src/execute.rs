@@ -209,7 +209,12 @@ impl Execute {
 
     /// Encodes a request that executes a statement with these parameters, without a cursor.
     pub fn write(statement: u32, parameters: &[&Parameter]) -> Vec<u8> {
-        let mut out = vec![Command::STMT_EXECUTE];
+        // Each parameter has two bytes for its type and one bit in the NULL bitmap.
+        let sizes = parameters
+            .iter()
+            .map(|parameter| 3 + parameter.value.as_ref().map_or(0, Vec::len));
+        let mut out = Vec::with_capacity(11 + sizes.sum::<usize>());
+        out.push(Command::STMT_EXECUTE);
         out.extend_from_slice(&statement.to_le_bytes());
         out.extend_from_slice(&[0, 1, 0, 0, 0]);
         if parameters.is_empty() {

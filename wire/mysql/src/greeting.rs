@@ -48,6 +48,8 @@ impl Capabilities {
     pub const ZSTD: u32 = 1 << 26;
     /// MariaDB extended capability for COM_STMT_BULK_EXECUTE.
     pub const EXTENDED_BULK: u32 = 1 << 2;
+    /// MariaDB extended capability for type names such as `json` in column definitions.
+    pub const EXTENDED_METADATA: u32 = 1 << 3;
 }
 
 /// The server's initial handshake packet.

@@ -191,6 +191,7 @@ impl Backend {
         }
         let login = Login {
             capabilities: CAPABILITIES | kind.capabilities,
+            extended: greeting.extended & Capabilities::EXTENDED_METADATA,
             packet_bytes_max: MESSAGE_BYTES_MAX as u32,
             charset: kind.charset,
             database: source.database.clone().into_bytes(),
@@ -291,9 +292,9 @@ impl Backend {
         self.is_broken = true;
     }
 
-    /// Releases the buffers and marks the connection as idle.
+    /// Releases large buffers and marks the connection as idle.
     pub(crate) fn rest(&mut self) {
-        self.packets.rest();
+        self.packets.trim();
         self.changed.clear();
         self.idle_since = Instant::now();
     }
@@ -484,7 +485,7 @@ impl Backend {
         self.send_query(sql).await?;
         if let ResponseStart::Columns(definitions) = self.answer().await? {
             let name = |payload: &Bytes| {
-                String::from_utf8_lossy(&Column::read(payload, false).unwrap_or_default().name)
+                String::from_utf8_lossy(&Column::read(payload).unwrap_or_default().name)
                     .into_owned()
             };
             let names: Vec<String> = definitions.iter().map(name).collect();
@@ -600,7 +601,7 @@ impl Backend {
         self.awaited = self.awaited.saturating_sub(1);
         let statement = Statement {
             id: prepared.statement,
-            columns,
+            columns: columns.into(),
         };
         if let Some(closed) = self.statements.add(sql, statement.clone()) {
             self.close_statement(closed);

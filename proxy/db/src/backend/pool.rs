@@ -91,7 +91,10 @@ impl Pool {
         variables: &Arc<Variables>,
     ) -> Result<Backend, BackendError> {
         let place = &self.places[number];
-        let free = timeout(TAKE_WITHIN, place.free.clone().acquire_owned()).await;
+        let free = match place.free.clone().try_acquire_owned() {
+            Ok(permit) => Ok(Ok(permit)),
+            Err(_) => timeout(TAKE_WITHIN, place.free.clone().acquire_owned()).await,
+        };
         let Ok(Ok(permit)) = free else {
             return Err(BackendError::Away {
                 name: place.source.name.as_str().into(),

@@ -1,12 +1,20 @@
 //! Per-connection cache of prepared statements.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use foldhash::fast::RandomState;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Maximum number of prepared statements per connection. A server allows 16,382 by default, which
-/// is enough for a few hundred connections.
-const STATEMENTS_MAX: usize = 40;
+/// Number of prepared statements that every connection may keep. A server allows 16,382 by default,
+/// which is enough for a few hundred connections.
+const STATEMENTS_MIN: usize = 40;
+/// Maximum number of prepared statements per connection. Each physical table needs its own.
+const STATEMENTS_MAX: usize = 256;
+
+/// Permits for the statements beyond [`STATEMENTS_MIN`], shared by all connections of the process.
+static EXTRA_STATEMENTS: Semaphore = Semaphore::const_new(2048);
 
 /// Size above which only one statement is cached, in bytes. Such statements rarely repeat.
 const LARGE_BYTES: usize = 16 << 10;
@@ -17,13 +25,14 @@ pub(crate) struct Statement {
     /// Statement ID on this connection.
     pub(crate) id: u32,
     /// Column definition packets.
-    pub(crate) columns: Vec<Bytes>,
+    pub(crate) columns: Arc<[Bytes]>,
 }
 
 /// Prepared statements keyed by SQL text, with least-recently-used eviction.
 #[derive(Debug, Default)]
 pub(crate) struct Statements {
-    known: HashMap<Vec<u8>, (Statement, u64)>,
+    known: HashMap<Vec<u8>, (Statement, u64), RandomState>,
+    extra: Vec<SemaphorePermit<'static>>,
     uses: u64,
 }
 
@@ -37,13 +46,14 @@ impl Statements {
 
     /// Adds a statement and returns the ID of the evicted one, which the caller must close.
     pub(crate) fn add(&mut self, sql: &[u8], statement: Statement) -> Option<u32> {
+        let is_full = self.known.len() >= STATEMENTS_MIN + self.extra.len() && !self.grow();
         let large = self
             .known
             .iter()
             .find(|(known, _)| known.len() > LARGE_BYTES);
         let oldest = if large.is_some() && sql.len() > LARGE_BYTES {
             large
-        } else if self.known.len() >= STATEMENTS_MAX {
+        } else if is_full {
             self.known.iter().min_by_key(|(_, (_, used))| *used)
         } else {
             None
@@ -54,8 +64,18 @@ impl Statements {
         closed.map(|(statement, _)| statement.id)
     }
 
+    /// Obtains a permit for one more statement, and returns whether that succeeded.
+    fn grow(&mut self) -> bool {
+        self.known.len() < STATEMENTS_MAX
+            && EXTRA_STATEMENTS
+                .try_acquire()
+                .map(|permit| self.extra.push(permit))
+                .is_ok()
+    }
+
     /// Removes all statements and returns their IDs.
     pub(crate) fn clear(&mut self) -> Vec<u32> {
+        self.extra.clear();
         let known = std::mem::take(&mut self.known);
         known
             .into_values()
@@ -73,7 +93,7 @@ mod tests {
         let mut all = Statements::default();
         let of = |id: usize| Statement {
             id: id as u32,
-            columns: Vec::new(),
+            columns: Arc::default(),
         };
         for id in 0..STATEMENTS_MAX {
             assert!(all.get(&[id as u8]).is_none());

@@ -70,7 +70,8 @@ impl Database {
         let options = Options {
             database: own.name.clone(),
             physical_databases: physical.clone(),
-            has_other_databases: settings.databases.len() > 1,
+            has_other_databases: settings.databases.len() > 1
+                || settings.users.iter().any(User::is_restricted),
             cache_bytes_max: PLAN_CACHE_BYTES / settings.databases.len(),
             ..options
         };

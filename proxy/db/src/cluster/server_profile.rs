@@ -76,7 +76,8 @@ fn own(greeting: Greeting, defaults: &Defaults) -> Greeting {
             | Capabilities::PLUGIN_AUTH_COUNTED
             | Capabilities::SESSION_TRACK
             | Capabilities::DEPRECATE_EOF,
-        extended: greeting.extended & Capabilities::EXTENDED_BULK,
+        extended: greeting.extended
+            & (Capabilities::EXTENDED_BULK | Capabilities::EXTENDED_METADATA),
         ..greeting
     }
 }

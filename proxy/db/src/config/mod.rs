@@ -60,6 +60,12 @@ pub struct User {
 }
 
 impl User {
+    /// Returns whether the user is limited to some databases, and so cannot administer a server.
+    #[must_use]
+    pub fn is_restricted(&self) -> bool {
+        self.databases.is_some()
+    }
+
     /// Returns whether the user may use a logical database.
     #[must_use]
     pub fn may_use(&self, database: &str) -> bool {

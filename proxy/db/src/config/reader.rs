@@ -71,8 +71,11 @@ pub fn load(path: &Path) -> Result<(Settings, Vec<Diagnostic>), Vec<Diagnostic>>
     {
         return Err(reader.problems);
     }
+    // A relay does not read statements, so it can apply neither privileges nor column rules.
+    let needs_checks =
+        reader.users.iter().any(User::is_restricted) || databases[0].rules.has_protected_columns();
     let settings = Settings {
-        is_relay: sources.len() == 1 && databases[0].rules.is_plain(),
+        is_relay: sources.len() == 1 && databases[0].rules.is_plain() && !needs_checks,
         databases,
         sources,
         transactions: reader.transactions,

@@ -152,12 +152,6 @@ async fn judge<S: AsyncRead + AsyncWrite + Unpin>(
     let Some(user) = allowed(settings, &name, peer, (plugin, salt, &proof)) else {
         return client.refuse(denied(&name, peer, &proof)).await;
     };
-    // A relay does not inspect statements, so it can enforce privileges only here.
-    if settings.is_relay && !user.may_use(&settings.databases[0].name) {
-        return client
-            .refuse(database_denied(user, &settings.databases[0].name))
-            .await;
-    }
     // The proxy has the password, so full authentication is never needed.
     let reads_fast = !attributes
         .windows(WITHOUT_FAST.len())

@@ -20,12 +20,13 @@ const NOTES_MAX: usize = 64;
 impl Session {
     /// Handles `COM_STMT_BULK_EXECUTE`.
     pub(super) async fn execute_bulk(&mut self, payload: &[u8]) -> Result<(), CommandError> {
-        let statement = self.prepared.get(read_statement(payload)?)?;
+        let id = read_statement(payload)?;
+        let statement = self.prepared.get(id)?;
         let bulk = Bulk::read(payload, statement.long.len(), &statement.types);
         let bulk = bulk.map_err(wrong_arguments)?;
         statement.types.clone_from(&bulk.types);
-        let (sql, database) = (statement.sql.clone(), statement.database.clone());
-        self.enter_database(database);
+        let sql = statement.sql.clone();
+        self.bind(id, &sql)?;
         self.visible.begin(Some(&sql));
         self.forget_notes();
         let is_own = self.transaction.is_none() && self.commits_itself;
@@ -65,7 +66,8 @@ impl Session {
         while sources.len() < all
             && let Some(row) = bulk.row().map_err(wrong_arguments)?
         {
-            let plan = self.plan(sql, &row)?;
+            let stored = self.protect(sql, &row)?;
+            let plan = self.plan(&stored.sql, &stored.parameters)?;
             let (Access::Write, Action::Run { parts, .. }) = (plan.access, plan.action) else {
                 let text = "This command is not supported in the prepared statement protocol yet";
                 return Err(ServerError::new(1295, b"HY000", text).into());
@@ -83,8 +85,12 @@ impl Session {
         let (mut total, before) = (None, self.context.last_insert_id);
         let mut first_key = None;
         while let Some(row) = bulk.row().map_err(wrong_arguments)? {
-            let plan = self.plan(sql, &row)?;
-            let (_, done) = self.run_plan(plan, sql, Some(&row)).await?;
+            let stored = self.protect(sql, &row)?;
+            let plan = self.plan(&stored.sql, &stored.parameters)?;
+            let outcome = self
+                .run_plan(plan, &stored.sql, Some(&stored.parameters))
+                .await;
+            let (_, done) = self.hide_values(&stored, outcome)?;
             total = Some(sum(total.into_iter().chain([done]), &Merge::Sum));
             self.notes.truncate(NOTES_MAX);
             first_key =

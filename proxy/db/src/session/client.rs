@@ -9,6 +9,7 @@ use diwan_sharding::{Column, Format, LogicalNames, write_row};
 
 use super::cursor::Cursor;
 use super::federation::Scratch;
+use super::result_filter::ResultFilter;
 use crate::packets::Packets;
 
 /// System variables whose changes MariaDB reports to clients by default. Source:
@@ -52,6 +53,10 @@ pub(crate) enum Sink {
 pub(crate) struct Client {
     pub(crate) packets: Packets,
     pub(crate) capabilities: u32,
+    /// Whether the client has negotiated MariaDB's extended metadata.
+    pub(crate) has_extended_metadata: bool,
+    /// The decryption and masking of the current result. It does not apply to a sink.
+    pub(crate) filter: Option<Box<ResultFilter>>,
     /// The [`OWN`] status flags to send in the next responses.
     pub(crate) status: u16,
     /// Variables that the client asked to track in addition to [`TRACKED`].
@@ -79,22 +84,47 @@ impl Client {
                 cursor.columns = definitions.iter().map(|it| it.as_ref().to_vec()).collect()
             }
             Some(Sink::Table(scratch)) => scratch.expect(definitions),
-            None => {
-                self.packets.write(&write_column_count(definitions.len()));
-                self.definitions(definitions);
-            }
+            None => match self
+                .filter
+                .as_mut()
+                .map(|filter| filter.columns(definitions))
+            {
+                None => self.start_result(definitions),
+                Some(Ok(converted)) => self.start_result(&converted),
+                // The filter keeps the error until the statement has finished.
+                Some(Err(_)) => {}
+            },
         }
         self.packets.relieve().await
     }
 
+    fn start_result(&mut self, definitions: &[impl AsRef<[u8]>]) {
+        self.packets.write(&write_column_count(definitions.len()));
+        self.definitions(definitions);
+    }
+
     /// Writes one column definition, with logical names.
     pub(crate) fn definition(&mut self, definition: &[u8]) {
-        if self.names.is_empty() {
-            self.packets.write(definition);
-        } else {
-            self.packets
-                .write_with(|out| self.names.write_column(definition, out));
-        }
+        self.definition_with_suffix(definition, &[]);
+    }
+
+    /// Writes a column definition for `COM_FIELD_LIST`, with NULL as the column's default value.
+    pub(crate) fn field_definition(&mut self, definition: &[u8]) {
+        self.definition_with_suffix(definition, &[0xfb]);
+    }
+
+    fn definition_with_suffix(&mut self, definition: &[u8], suffix: &[u8]) {
+        self.packets.write_with(|out| {
+            let start = out.len();
+            if self.names.is_empty() {
+                out.extend_from_slice(definition);
+            } else {
+                self.names.write_column(definition, out);
+            }
+
+            Column::negotiate_extended(out, start, self.has_extended_metadata);
+            out.extend_from_slice(suffix);
+        });
     }
 
     /// Writes column or parameter definitions without the preceding count.
@@ -121,7 +151,11 @@ impl Client {
                     return Err(io::ErrorKind::ConnectionAborted.into());
                 }
             }
-            None => self.packets.write(row),
+            None => match self.filter.as_mut().map(|filter| filter.row(row)) {
+                None => self.packets.write(row),
+                Some(Some(converted)) => self.packets.write(&converted),
+                Some(None) => {}
+            },
         }
         self.packets.relieve().await
     }
@@ -134,7 +168,12 @@ impl Client {
     /// Writes the final packet of a response, using the server's status except for the flags that
     /// the proxy manages.
     pub(crate) fn end(&mut self, ending: Ending, mut done: Done) {
-        if self.sink.is_some() {
+        if self.sink.is_some()
+            || self
+                .filter
+                .as_ref()
+                .is_some_and(|filter| filter.outcome().is_err())
+        {
             return;
         }
         done.status = done.status & !OWN | self.status & OWN;

@@ -10,7 +10,7 @@ use diwan_sharding::{Command, Format, first_statement};
 use super::client::Ending;
 use super::comments::resolved;
 use super::{CommandError, Next, Session};
-use crate::backend::{BackendError, Kind, ResponseStart, Row, joined};
+use crate::backend::{Kind, joined};
 use crate::login::{LoginError, Side, change_user};
 
 impl Session {
@@ -114,7 +114,7 @@ impl Session {
         }
         let sql = resolved(sql, self.cluster.dialect, &self.context);
         self.choose_database(&sql)?;
-        self.statement(&sql, None).await
+        self.protected_statement(&sql, None).await
     }
 
     fn use_database(&mut self, name: &[u8]) -> Result<(), CommandError> {
@@ -291,33 +291,11 @@ impl Session {
         let name = super::transaction::identifier(table);
         let sql = joined(&[b"SELECT * FROM ", &name[..], b" LIMIT 0"]);
         self.choose_database(&sql)?;
-        let planned = self.database.planner.prepare(&sql, &self.context)?;
-        let Some((source, describing)) = planned.describe else {
-            return Err(unknown());
-        };
-        let mut held = self.acquire(self.database.primary(&source)?).await?;
-        let described = describe(&mut held.backend, &describing).await;
-        let columns = self.keep_after(held, described).await?;
-        for column in columns {
-            // Each definition is followed by the column's default value; send NULL.
-            self.client.definition(&joined(&[&column[..], &[0xfb]]));
+        for column in self.describe(&sql).await?.columns {
+            self.client.field_definition(&column);
         }
         self.finish(Ending::Rows, Done::default());
         Ok(())
-    }
-}
-
-async fn describe(
-    backend: &mut crate::backend::Backend,
-    sql: &[u8],
-) -> Result<Vec<Bytes>, BackendError> {
-    backend.send_query(sql).await?;
-    match backend.answer().await? {
-        ResponseStart::Columns(columns) => {
-            while let Row::Row(_) = backend.row().await? {}
-            Ok(columns)
-        }
-        _ => Ok(Vec::new()),
     }
 }
 

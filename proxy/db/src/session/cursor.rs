@@ -12,10 +12,12 @@ use std::io::{self, Seek as _};
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use diwan_mysql::{Done, Fetch, Parameter, ServerError, Status, write_column_count};
-use diwan_sharding::{Plan, Rejection};
+use diwan_mysql::{Done, Fetch, ServerError, Status, write_column_count};
+use diwan_sharding::{Format, Plan, Rejection};
 
 use super::client::{Ending, Sink};
+use super::protection::StoredStatement;
+use super::result_filter::ResultFilter;
 use super::{CommandError, Session};
 use crate::packets::Packets;
 
@@ -26,6 +28,8 @@ const BYTES_MAX: u64 = 4 << 30;
 #[derive(Default)]
 pub(crate) struct Cursor {
     pub(super) columns: Vec<Vec<u8>>,
+    /// The conversion of fetched rows. The stored rows are not decrypted, because they may be on disk.
+    filter: Option<ResultFilter>,
     first: VecDeque<Bytes>,
     /// The rows that did not fit in memory, and a second handle to their file for rewinding.
     rest: Option<(Packets, File)>,
@@ -84,6 +88,20 @@ impl Cursor {
         }
     }
 
+    /// Returns the next row as the client receives it.
+    async fn next_filtered(&mut self) -> Result<Option<Bytes>, ServerError> {
+        while let Some(row) = self.next().await? {
+            let Some(filter) = &mut self.filter else {
+                return Ok(Some(row));
+            };
+            match filter.row(&row) {
+                Some(converted) => return Ok(Some(converted.into())),
+                None => filter.outcome()?,
+            }
+        }
+        Ok(None)
+    }
+
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, ServerError> {
         if self.rows == 0 {
             return Ok(None);
@@ -121,15 +139,25 @@ impl Session {
     pub(super) async fn open_cursor(
         &mut self,
         plan: Result<Plan, Rejection>,
-        sql: &[u8],
-        parameters: &[Parameter],
+        statement: StoredStatement<'_>,
     ) -> Result<Option<Box<Cursor>>, CommandError> {
         self.forget_notes();
         self.cluster.counters.statements.fetch_add(1, Relaxed);
         let previous = self.collect();
-        let answered = self.run_or_federate(plan, sql, Some(parameters)).await;
+        let answered = self
+            .run_or_federate(plan, &statement.sql, Some(&statement.parameters))
+            .await;
         let cursor = self.collected(previous).await;
-        let ((ending, mut done), cursor) = (answered?, cursor?);
+        let (ending, mut done) = self.hide_values(&statement, answered)?;
+        let mut cursor = cursor?;
+
+        cursor.filter = statement
+            .result
+            .map(|rules| ResultFilter::new(rules, Format::Binary));
+        if let Some(filter) = &mut cursor.filter {
+            cursor.columns = filter.columns(&cursor.columns)?;
+        }
+
         if ending == Ending::Rows {
             self.client
                 .packets
@@ -159,7 +187,7 @@ impl Session {
             ..Done::default()
         };
         for _ in 0..fetch.rows {
-            let Some(row) = cursor.next().await? else {
+            let Some(row) = cursor.next_filtered().await? else {
                 done.status = Status::LAST_ROW_SENT;
                 break;
             };

@@ -1,4 +1,4 @@
-//! Selection of the logical database for a statement, and enforcement of the user's privileges.
+//! Selection of the logical database for a statement.
 
 use std::sync::Arc;
 
@@ -7,15 +7,8 @@ use diwan_sharding::Qualifier;
 
 use super::Session;
 use crate::cluster::Database;
-use crate::login::database_denied;
 
-/// The servers' own databases that every user may read.
-const PUBLIC: [&str; 2] = ["information_schema", "performance_schema"];
-
-/// The servers' own databases that a user with a list of databases may not use.
-const PRIVATE: [&str; 2] = ["mysql", "sys"];
-
-fn mentions(sql: &[u8], name: &str) -> bool {
+pub(super) fn mentions(sql: &[u8], name: &str) -> bool {
     sql.windows(name.len().max(1))
         .any(|part| part.eq_ignore_ascii_case(name.as_bytes()))
 }
@@ -55,17 +48,21 @@ impl Session {
         self.database = database;
     }
 
-    /// Enters the logical database whose tables a statement uses.
+    /// Enters the logical database whose tables a statement uses, and checks the user's privileges.
     pub(super) fn choose_database(&mut self, sql: &[u8]) -> Result<(), ServerError> {
-        let is_restricted = self.user.databases.is_some();
-        if self.cluster.databases.len() == 1 && !is_restricted {
+        self.enter_named_database(sql)?;
+        self.authorize(sql)
+    }
+
+    fn enter_named_database(&mut self, sql: &[u8]) -> Result<(), ServerError> {
+        if self.cluster.databases.len() == 1 {
             return Ok(());
         }
         let fallback = self.fallback_database();
         let is_other =
             |other: &Arc<Database>| !Arc::ptr_eq(other, &fallback) && mentions(sql, &other.name);
         let mut chosen: Option<Arc<Database>> = None;
-        if is_restricted || self.selected.is_none() || self.cluster.databases.iter().any(is_other) {
+        if self.selected.is_none() || self.cluster.databases.iter().any(is_other) {
             for qualifier in fallback.planner.qualifiers(sql, &self.context) {
                 let Some(database) = self.resolve(&qualifier)? else {
                     continue;
@@ -98,19 +95,6 @@ impl Session {
                 .open_database(&self.user, name.as_bytes())
                 .map(Some);
         }
-        let is_it = |other: &str| other.eq_ignore_ascii_case(name);
-        let is_behind =
-            |database: &Arc<Database>| database.physical.iter().any(|physical| is_it(physical));
-        let is_database = matches!(qualifier, Qualifier::Named(_))
-            || PRIVATE.into_iter().any(is_it)
-            || self.cluster.databases.iter().any(is_behind);
-        let is_permitted = self.user.databases.is_none()
-            || PUBLIC.into_iter().any(is_it)
-            || self.cluster.databases_of(&self.user).any(is_behind);
-        if is_database && !is_permitted {
-            Err(database_denied(&self.user, name))
-        } else {
-            Ok(None)
-        }
+        Ok(None)
     }
 }

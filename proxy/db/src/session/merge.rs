@@ -205,10 +205,7 @@ async fn read_columns(backend: &mut Backend) -> Result<Vec<Column>, MergeError> 
     let ResponseStart::Columns(definitions) = backend.answer().await? else {
         return Err(unexpected("a shard returned no result set"));
     };
-    let columns: Option<_> = definitions
-        .iter()
-        .map(|it| Column::read(it, false))
-        .collect();
+    let columns: Option<_> = definitions.iter().map(|it| Column::read(it)).collect();
     columns.ok_or_else(|| unexpected("a shard returned a malformed column definition"))
 }
 

@@ -9,6 +9,7 @@
 //!   and is closed if that is uncertain. It must not be reset: after a connection with a prepared
 //!   branch is reset, MariaDB returns OK to `XA COMMIT` without committing.
 
+mod binding;
 mod bulk;
 mod client;
 mod command;
@@ -23,7 +24,10 @@ mod locks;
 mod merge;
 mod parameters;
 mod prepared;
+mod privileges;
+mod protection;
 mod registry;
+mod result_filter;
 mod savepoint;
 mod settings;
 mod show;
@@ -35,6 +39,7 @@ mod write;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -42,7 +47,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use diwan_mysql::{Capabilities, Login, ServerError, Status};
 use diwan_sharding::Context;
-use tokio::time::sleep;
+use tokio::time::{Sleep, sleep, sleep_until};
 
 use crate::User;
 use crate::backend::{Backend, BackendError, Kind, Variables};
@@ -58,6 +63,8 @@ use transaction::Transaction;
 
 /// Default idle timeout of a session, equal to MariaDB's default `wait_timeout`.
 const IDLE_SECONDS: u64 = 28_800;
+/// Period for which a session keeps its buffers and its timer between commands.
+const BUSY_PERIOD: Duration = Duration::from_millis(250);
 
 /// A database connection checked out by a session.
 pub(crate) struct Held {
@@ -132,6 +139,11 @@ impl Session {
         let client = Client {
             packets,
             capabilities: login.capabilities & cluster.greeting.capabilities,
+            has_extended_metadata: login.extended
+                & cluster.greeting.extended
+                & Capabilities::EXTENDED_METADATA
+                != 0,
+            filter: None,
             status: Status::AUTOCOMMIT,
             tracked: Vec::new(),
             sink: None,
@@ -171,30 +183,17 @@ impl Session {
     pub(crate) async fn run(mut self) -> std::io::Result<()> {
         let outcome = loop {
             self.client.packets.rest();
-            let visible = self.visible.clone();
-            let payload = tokio::select! {
-                // Serve a command that has already arrived, even during shutdown.
-                biased;
-                payload = self.client.packets.read() => payload,
-                () = visible.ended.notified() => break Ok(()),
-                () = sleep(self.idle_max) => break Ok(()),
+            let idle_since = self.visible.activity().since;
+            let Some(input) = self
+                .next_input(pin!(sleep_until(idle_since + self.idle_max)))
+                .await
+            else {
+                break Ok(());
             };
-            let payload = match payload {
-                Ok(_) if visible.is_killed() => break Ok(()),
-                Ok(payload) => payload,
-                Err(error) if error.kind() == ErrorKind::UnexpectedEof => break Ok(()),
-                Err(error) if error.kind() == ErrorKind::FileTooLarge => {
-                    self.tell(ServerError::new(1153, b"08S01", error.to_string()));
-                    match self.client.packets.flush().await {
-                        Ok(()) => continue,
-                        Err(error) => break Err(error),
-                    }
-                }
-                Err(error) => break Err(error),
-            };
+
             // Box the future so that an idle session does not hold the memory needed to run a
             // command.
-            match Box::pin(self.serve(payload)).await {
+            match Box::pin(self.serve_while_busy(input)).await {
                 Ok(Next::Command) => {}
                 Ok(Next::End) => break Ok(()),
                 Err(error) => break Err(error),
@@ -202,6 +201,49 @@ impl Session {
         };
         Box::pin(self.leave()).await;
         outcome
+    }
+
+    /// Reads a command. Returns `None` if the timer expires or the session is asked to close.
+    async fn next_input(&mut self, timer: Pin<&mut Sleep>) -> Option<std::io::Result<Bytes>> {
+        tokio::select! {
+            // Serve a command that has already arrived, even during shutdown.
+            biased;
+            input = self.client.packets.read() => Some(input),
+            () = self.visible.ended.notified() => None,
+            () = timer => None,
+        }
+    }
+
+    /// Serves commands for one [`BUSY_PERIOD`]. They share their buffers and one timer, because
+    /// registering a timer can cost a system call.
+    async fn serve_while_busy(
+        &mut self,
+        mut input: std::io::Result<Bytes>,
+    ) -> std::io::Result<Next> {
+        let mut timer = pin!(sleep(BUSY_PERIOD));
+
+        loop {
+            match input {
+                Ok(_) if self.visible.is_killed() => return Ok(Next::End),
+                Ok(payload) => {
+                    if let Next::End = self.serve(payload).await? {
+                        return Ok(Next::End);
+                    }
+                }
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(Next::End),
+                Err(error) if error.kind() == ErrorKind::FileTooLarge => {
+                    self.tell(ServerError::new(1153, b"08S01", error.to_string()));
+                    self.client.packets.flush().await?;
+                }
+                Err(error) => return Err(error),
+            }
+
+            input = match self.next_input(timer.as_mut()).await {
+                Some(input) => input,
+                None if self.visible.is_ended() => return Ok(Next::End),
+                None => return Ok(Next::Command),
+            };
+        }
     }
 
     async fn serve(&mut self, payload: Bytes) -> std::io::Result<Next> {

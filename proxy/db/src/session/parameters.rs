@@ -1,6 +1,6 @@
 //! Conversion between prepared statement parameters and the planner's values.
 
-use diwan_mysql::{Kind, Parameter, write_counted};
+use diwan_mysql::{Execute, Kind, Parameter, write_counted};
 use diwan_sharding::{Argument, Value};
 
 /// The column flag of an unsigned number.
@@ -115,6 +115,23 @@ pub(super) fn arguments(wanted: &[Argument], client: &[Parameter]) -> Vec<Parame
         Argument::New(value) => parameter_of(value),
     };
     wanted.iter().map(argument).collect()
+}
+
+/// Encodes the execution of a rewritten statement. The client's values are copied only once.
+pub(super) fn execute_payload(
+    statement: u32,
+    wanted: &[Argument],
+    client: &[Parameter],
+) -> Vec<u8> {
+    let borrowed = wanted.iter().map(|argument| match argument {
+        Argument::Client(at) => client.get(*at),
+        Argument::New(_) => None,
+    });
+
+    match borrowed.collect::<Option<Vec<_>>>() {
+        Some(parameters) => Execute::write(statement, &parameters),
+        None => Execute::write(statement, &Vec::from_iter(&arguments(wanted, client))),
+    }
 }
 
 fn text_parameter(text: &[u8]) -> (u8, bool, Option<Vec<u8>>) {

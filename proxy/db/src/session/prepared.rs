@@ -5,13 +5,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use diwan_mysql::{Execute, Malformed, Prepared, ServerError, read_statement};
-use diwan_sharding::{Access, Action, Column};
+use diwan_mysql::{Execute, Malformed, Parameter, Prepared, ServerError, read_statement};
+use diwan_sharding::{Access, Action, Column, Format, RouteTemplate};
+use foldhash::fast::RandomState;
 
+use super::binding::{Binding, Execution};
 use super::comments::resolved;
 use super::cursor::Cursor;
+use super::result_filter::ResultFilter;
 use super::{CommandError, Session};
-use crate::cluster::Database;
 use crate::packets::MESSAGE_BYTES_MAX;
 
 /// Maximum number of prepared statements per session. MariaDB's `max_prepared_stmt_count` has the
@@ -26,8 +28,7 @@ const LAST: u32 = u32::MAX;
 
 pub(super) struct Statement {
     pub(super) sql: Bytes,
-    /// The database for which the statement was prepared. A later `USE` does not change it.
-    pub(super) database: Arc<Database>,
+    pub(super) binding: Binding,
     has_columns: bool,
     pub(super) types: Vec<(u8, bool)>,
     /// Data received for each parameter through `COM_STMT_SEND_LONG_DATA`.
@@ -36,13 +37,22 @@ pub(super) struct Statement {
     refused: Option<ServerError>,
 }
 
+/// The interface of a statement, as its client sees it.
+pub(super) struct Description {
+    /// Definitions of the result columns.
+    pub(super) columns: Vec<Vec<u8>>,
+    placeholders: usize,
+}
+
 /// The prepared statements of a session.
 #[derive(Default)]
 pub(crate) struct All {
     last: u32,
-    known: HashMap<u32, Statement>,
+    known: HashMap<u32, Statement, RandomState>,
+    /// The template of the statement that is about to be planned.
+    pub(super) template: Option<Arc<RouteTemplate>>,
     /// Open cursors by statement ID.
-    pub(super) cursors: HashMap<u32, Box<Cursor>>,
+    pub(super) cursors: HashMap<u32, Box<Cursor>, RandomState>,
 }
 
 impl All {
@@ -84,13 +94,10 @@ impl Session {
             Cow::Owned(meant) => meant.into(),
         };
         self.choose_database(&sql)?;
-        let planned = self.database.planner.prepare(&sql, &self.context)?;
-        let mut columns = Vec::new();
-        if let Some((source, describing)) = &planned.describe {
-            let mut held = self.acquire(self.database.primary(source)?).await?;
-            let prepared = held.backend.prepare(describing).await;
-            columns = self.keep_after(held, prepared).await?.columns;
-        }
+        let Description {
+            columns,
+            placeholders,
+        } = self.describe(&sql).await?;
         // Describe parameters as MariaDB does, which also has no type for them yet.
         let parameter = Column {
             name: b"?".to_vec(),
@@ -99,7 +106,7 @@ impl Session {
             flags: 128,
             ..Column::default()
         };
-        let parameters = vec![parameter.write(); planned.parameters];
+        let parameters = vec![parameter.write(); placeholders];
         let (Ok(parameter_count), Ok(column_count)) = (
             u16::try_from(parameters.len()),
             u16::try_from(columns.len()),
@@ -107,15 +114,15 @@ impl Session {
             let text = "Prepared statement contains too many placeholders";
             return Err(ServerError::new(1390, b"HY000", text).into());
         };
-        let all = &mut self.prepared;
         let statement = Statement {
+            binding: self.new_binding(&sql),
             sql,
-            database: self.database.clone(),
             has_columns: !columns.is_empty(),
             types: Vec::new(),
-            long: vec![None; planned.parameters],
+            long: vec![None; placeholders],
             refused: None,
         };
+        let all = &mut self.prepared;
         all.known.insert(all.last, statement);
         let answer = Prepared {
             statement: all.last,
@@ -129,38 +136,96 @@ impl Session {
         Ok(())
     }
 
+    /// Determines the parameters and result columns of a statement without running it.
+    pub(super) async fn describe(&mut self, sql: &[u8]) -> Result<Description, CommandError> {
+        let stored = self.protect(sql, &[])?;
+        let planned = self.database.planner.prepare(&stored.sql, &self.context)?;
+        let placeholders = stored.placeholders.unwrap_or(planned.parameters);
+        let Some((source, describing)) = &planned.describe else {
+            return Ok(Description {
+                columns: Vec::new(),
+                placeholders,
+            });
+        };
+
+        let mut held = self.acquire(self.database.primary(source)?).await?;
+        let prepared = held.backend.prepare(describing).await;
+        let definitions = self.keep_after(held, prepared).await?.columns;
+
+        let columns = match stored.result {
+            Some(rules) => ResultFilter::new(rules, Format::Binary).columns(&definitions)?,
+            None => definitions
+                .iter()
+                .map(|definition| definition.to_vec())
+                .collect(),
+        };
+        Ok(Description {
+            columns,
+            placeholders,
+        })
+    }
+
     /// Handles `COM_STMT_EXECUTE`.
     pub(crate) async fn execute(&mut self, payload: &[u8]) -> Result<(), CommandError> {
         let number = self.prepared.number(read_statement(payload)?);
         self.prepared.cursors.remove(&number);
         let statement = self.prepared.get(number)?;
-        let none = vec![None; statement.long.len()];
-        let long = std::mem::replace(&mut statement.long, none);
+        let execute = Execute::read(payload, &statement.long, &statement.types);
+        statement.long.fill(None);
         if let Some(refused) = statement.refused.take() {
             return Err(refused.into());
         }
-        let execute = Execute::read(payload, &long, &statement.types).map_err(wrong_arguments)?;
+        let execute = execute.map_err(wrong_arguments)?;
         if let Some(types) = execute.types {
             statement.types = types;
         }
-        let (sql, database) = (statement.sql.clone(), statement.database.clone());
+        let sql = statement.sql.clone();
         let wants_cursor = execute.flags & Execute::CURSOR != 0 && statement.has_columns;
         self.visible.begin(Some(&sql));
-        self.enter_database(database);
-        if wants_cursor && self.prepared.cursors.len() < CURSORS_MAX {
-            let plan = self.plan(&sql, &execute.parameters);
-            if plan.as_ref().map_or(true, |plan| {
-                matches!(
-                    (plan.access, &plan.action),
-                    (Access::Read | Access::Lock, Action::Run { .. })
-                )
-            }) {
-                let cursor = Box::pin(self.open_cursor(plan, &sql, &execute.parameters)).await?;
-                self.prepared.cursors.extend(cursor.map(|it| (number, it)));
-                return Ok(());
-            }
+        let execution = self.bind(number, &sql)?;
+
+        let parameters = &execute.parameters[..];
+        if wants_cursor && Box::pin(self.try_cursor(number, &sql, parameters)).await? {
+            return Ok(());
         }
-        self.statement(&sql, Some(&execute.parameters)).await
+        match execution {
+            Execution::Protected => return self.protected_statement(&sql, Some(parameters)).await,
+            Execution::Repeated(template) => self.prepared.template = template,
+            Execution::First | Execution::Second => {}
+        }
+
+        let outcome = self.statement(&sql, Some(parameters)).await;
+        self.prepared.template = None;
+        outcome
+    }
+
+    /// Runs a statement into a cursor. Returns false, without running it, if it cannot have one.
+    async fn try_cursor(
+        &mut self,
+        id: u32,
+        sql: &[u8],
+        parameters: &[Parameter],
+    ) -> Result<bool, CommandError> {
+        if self.prepared.cursors.len() >= CURSORS_MAX {
+            return Ok(false);
+        }
+
+        let stored = self.protect(sql, parameters)?;
+        let plan = self.plan(&stored.sql, &stored.parameters);
+        if let Ok(plan) = &plan
+            && !matches!(
+                (plan.access, &plan.action),
+                (Access::Read | Access::Lock, Action::Run { .. })
+            )
+        {
+            return Ok(false);
+        }
+
+        let cursor = self.open_cursor(plan, stored).await?;
+        self.prepared
+            .cursors
+            .extend(cursor.map(|cursor| (id, cursor)));
+        Ok(true)
     }
 
     /// Handles `COM_STMT_SEND_LONG_DATA`. The command has no response, so errors are reported when

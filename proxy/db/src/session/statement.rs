@@ -3,14 +3,14 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use diwan_clock::unix_ms;
-use diwan_mysql::{Done, Execute, Parameter, ServerError, Status};
+use diwan_mysql::{Done, Parameter, ServerError, Status};
 use diwan_sharding::{
     Access, Action, Command, Format, FoundRows, Guard, LastId, Merge, Part, Plan, Rejection,
 };
 
 use super::client::{Client, Ending};
 
-use super::parameters::{arguments, value_of};
+use super::parameters::execute_payload;
 use super::transaction::TransactionMode;
 use super::{CommandError, Session};
 use crate::backend::{Backend, BackendError, ResponseStart, Row};
@@ -46,9 +46,9 @@ pub(crate) async fn send(
         return backend.send_query(&part.sql).await;
     };
     let statement = backend.prepare(&part.sql).await?;
-    let own = arguments(&part.parameters, parameters);
-    let own: Vec<&Parameter> = own.iter().collect();
-    backend.send(&Execute::write(statement.id, &own)).await
+    backend
+        .send(&execute_payload(statement.id, &part.parameters, parameters))
+        .await
 }
 
 /// Returns whether a statement consists of exactly these words, ignoring case.
@@ -181,8 +181,7 @@ impl Session {
         self.context.warning_count = self.notes.len();
         self.context.error_count = self.notes.iter().filter(is_error).count();
         self.context.now_ms = unix_ms();
-        let values: Vec<_> = parameters.iter().map(value_of).collect();
-        self.database.planner.plan(sql, &values, &self.context)
+        self.plan_with_template(sql, parameters)
     }
 
     /// Executes a plan, or runs the statement as a federation if the shards cannot answer it.

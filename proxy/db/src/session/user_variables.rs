@@ -115,7 +115,7 @@ async fn user_variable(
     backend.send_query(&parts.join(name)).await?;
     let mut found = (b"NULL".to_vec(), None);
     if let ResponseStart::Columns(columns) = backend.answer().await? {
-        let column = columns.first().and_then(|it| Column::read(it, false));
+        let column = columns.first().and_then(|it| Column::read(it));
         while let Row::Row(row) = backend.row().await? {
             if let (Some(column), Ok([Some(value), Some(hex), Some(charset), Some(collation)])) =
                 (&column, read_text_row(&row).as_deref())

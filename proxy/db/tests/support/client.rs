@@ -79,7 +79,8 @@ impl Client {
                 | Capabilities::MULTI_RESULTS
                 | Capabilities::SESSION_TRACK
                 | Capabilities::DEPRECATE_EOF,
-            extended: greeting.extended & Capabilities::EXTENDED_BULK,
+            extended: greeting.extended
+                & (Capabilities::EXTENDED_BULK | Capabilities::EXTENDED_METADATA),
             packet_bytes_max: 1 << 24,
             charset: 45,
             user: user.as_bytes().to_vec(),
@@ -181,7 +182,7 @@ impl Client {
         }
         let mut columns = Vec::new();
         for _ in 0..read_column_count(&first).map_err(io::Error::other)? {
-            columns.push(Column::read(&self.read()?, false).unwrap());
+            columns.push(Column::read(&self.read()?).unwrap());
         }
         Ok(self.rows()?.map(|result| QueryResult { columns, ..result }))
     }

@@ -33,11 +33,13 @@ const INTEGERS: [u8; 5] = [1, 2, 9, 3, 8];
 const CATALOG: &[u8] = b"def";
 /// Length of the fixed-size fields at the end of a definition, in bytes.
 const FIXED_BYTES: u8 = 12;
+/// Length of the fixed-size fields with their length prefix, in bytes.
+const TAIL_BYTES: usize = FIXED_BYTES as usize + 1;
 
 impl Column {
-    /// Parses a packet payload, or returns `None` if it is malformed. `extended` is whether
-    /// MariaDB's extended metadata was negotiated.
-    pub fn read(payload: &[u8], extended: bool) -> Option<Self> {
+    /// Parses a packet payload, or returns `None` if it is malformed. The length of the payload
+    /// shows whether it has MariaDB's extended metadata.
+    pub fn read(payload: &[u8]) -> Option<Self> {
         let mut rest = payload;
         read_text(&mut rest)?;
         let mut column = Self {
@@ -48,18 +50,34 @@ impl Column {
             original_name: read_text(&mut rest)?.to_vec(),
             ..Self::default()
         };
-        if extended {
+        if rest.len() > TAIL_BYTES {
             let before = rest;
             read_text(&mut rest)?;
             column.extended = before[..before.len() - rest.len()].to_vec();
         }
-        let fixed = rest.get(..usize::from(FIXED_BYTES) + 1)?;
+        let fixed = rest.get(..TAIL_BYTES)?;
         column.collation = u16::from_le_bytes([fixed[1], fixed[2]]);
         column.length = u32::from_le_bytes([fixed[3], fixed[4], fixed[5], fixed[6]]);
         column.kind = fixed[7];
         column.flags = u16::from_le_bytes([fixed[8], fixed[9]]);
         column.decimals = fixed[10];
         Some(column)
+    }
+
+    /// Adds or removes the field for MariaDB's extended metadata in the definition at `out[start..]`.
+    pub fn negotiate_extended(out: &mut Vec<u8>, start: usize, is_wanted: bool) {
+        let mut rest = &out[start..];
+        let has_names = (0..6).all(|_| read_text(&mut rest).is_some());
+        if !has_names || rest.len() < TAIL_BYTES {
+            return;
+        }
+
+        let field = out.len() - rest.len()..out.len() - TAIL_BYTES;
+        if !is_wanted {
+            out.drain(field);
+        } else if field.is_empty() {
+            out.insert(field.start, 0);
+        }
     }
 
     /// Widens this column so that it also holds the values of `other`, or returns false if that is

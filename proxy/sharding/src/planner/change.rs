@@ -17,7 +17,7 @@ fn refuse<T>(reason: impl Into<String>, remedy: &str) -> Result<T, Rejection> {
 }
 
 impl<'s> Names<'s, '_> {
-    pub(super) fn assignments(&mut self, all: &'s [(Column, Expression)], block: usize) {
+    pub(crate) fn assignments(&mut self, all: &'s [(Column, Expression)], block: usize) {
         for (column, value) in all {
             if let Some(table) = column.table {
                 self.qualifier(column.database, table, block);
@@ -26,7 +26,7 @@ impl<'s> Names<'s, '_> {
         }
     }
 
-    pub(super) fn selection(&mut self, filter: &'s Filter, block: usize) {
+    pub(crate) fn selection(&mut self, filter: &'s Filter, block: usize) {
         self.condition(filter.condition.as_ref(), block);
         for order in &filter.order {
             self.expression(&order.value, block);

@@ -23,6 +23,7 @@ use crate::lexer::Lexed;
 use crate::merge::RowMerge;
 use crate::names::{Names, TableLocation};
 use crate::rewrite::Written;
+use crate::route_template::RouteTemplates;
 use crate::rules::{Options, Rules};
 use crate::schema::Schema;
 use crate::syntax::{self, Statement, TableName};
@@ -35,6 +36,7 @@ use effects::Effects;
 pub use federation::{Federation, Fragment, FragmentRows, JoinKeys, Subquery};
 pub use keys::{Keys, Worker};
 pub use qualifiers::Qualifier;
+pub(crate) use qualifiers::statement_tables;
 
 /// Statement planner, shared by all sessions of a logical database.
 #[derive(Debug)]
@@ -44,6 +46,7 @@ pub struct Planner {
     pub(crate) schema: RwLock<Arc<Schema>>,
     pub(crate) keys: Keys,
     pub(crate) cache: Cache,
+    pub(crate) templates: RouteTemplates,
     pub(crate) names: Arc<LogicalNames>,
     /// Whether the server's own `information_schema` is correct for clients.
     pub(crate) is_transparent: bool,
@@ -71,13 +74,17 @@ impl Planner {
     pub fn new(rules: Rules, options: Options) -> Self {
         let names = LogicalNames::new(&rules, &options.database, &options.physical_databases);
         Self {
-            is_transparent: rules.is_plain() && names.is_empty() && !options.has_other_databases,
+            is_transparent: rules.is_plain()
+                && !rules.has_protected_columns()
+                && names.is_empty()
+                && !options.has_other_databases,
             is_mariadb: options.is_mariadb,
             names: Arc::new(names),
             rules,
             database: options.database,
             schema: RwLock::new(Arc::new(options.schema)),
             keys: Keys::new(options.worker, options.seed),
+            templates: RouteTemplates::default(),
             cache: Cache::new(options.cache_bytes_max),
         }
     }

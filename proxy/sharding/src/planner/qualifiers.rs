@@ -1,4 +1,4 @@
-//! The databases that a statement names, for routing between logical databases and for privileges.
+//! The databases that a statement names, for routing between logical databases.
 
 use super::Planner;
 use crate::Context;
@@ -18,11 +18,14 @@ pub enum Qualifier {
 }
 
 /// Returns the tables that a statement uses, except for those that only DDL's tokens reveal.
-fn tables<'s>(statement: &'s Statement, mut names: Names<'s, '_>) -> Vec<TableName> {
+pub(crate) fn statement_tables<'s>(
+    statement: &'s Statement,
+    mut names: Names<'s, '_>,
+) -> Vec<TableName> {
     let block = names.block(None, Role::Top);
     match statement {
         Statement::Query(query) => _ = names.query(query, None, Role::Top),
-        Statement::Explain(inner) => return tables(inner, names),
+        Statement::Explain(inner) => return statement_tables(inner, names),
         Statement::Inspect(inspection) => {
             return Vec::from_iter(inspection.table.filter(|_| inspection.database.is_none()));
         }
@@ -91,7 +94,7 @@ impl Planner {
         };
         let schema = self.schema();
         let names = Names::new(&lexed, &self.rules, &schema, &self.database);
-        let mut found: Vec<_> = tables(&statement, names)
+        let mut found: Vec<_> = statement_tables(&statement, names)
             .iter()
             .map(|table| named(table.database))
             .collect();

@@ -1,7 +1,7 @@
 //! The `rules:` section of a configuration: the location of each table and its sharding strategies.
 
 mod binding;
-mod read;
+pub(crate) mod read;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use diwan_document::Node;
 
 use crate::Schema;
 use crate::algorithm::{Algorithm, Naming};
+use crate::protection::Protection;
 
 /// An error or warning about a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +23,7 @@ pub struct Diagnostic {
     pub is_fatal: bool,
 }
 
-/// The `!SHARDING`, `!BROADCAST` and `!SINGLE` rules of one logical database.
+/// The routing, encryption and masking rules of one logical database.
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
     pub(crate) sources: Vec<Arc<str>>,
@@ -32,6 +33,7 @@ pub struct Rules {
     pub(crate) single: Vec<SinglePattern>,
     /// Index of the data source in which new single tables are created.
     pub(crate) default_source: usize,
+    pub(crate) protection: Protection,
 }
 
 /// An entry of `!SINGLE tables`, such as `*.*`, `ds_0.*` or `ds_0.t_user`.
@@ -112,7 +114,7 @@ pub(crate) enum Generator {
 }
 
 impl Rules {
-    /// Parses the `!SHARDING`, `!BROADCAST` and `!SINGLE` items of `rules:`. `sources` holds the
+    /// Parses the routing, encryption and masking items of `rules:`. `sources` holds the
     /// keys of `dataSources`, in order.
     pub fn read(rules: &[&Node], sources: &[&str]) -> (Self, Vec<Diagnostic>) {
         read::read(rules, sources)
@@ -131,6 +133,11 @@ impl Rules {
         self.tables
             .iter()
             .position(|table| table.name.eq_ignore_ascii_case(name))
+    }
+
+    /// Returns whether any column is encrypted or masked.
+    pub fn has_protected_columns(&self) -> bool {
+        !self.protection.is_empty()
     }
 
     /// Returns whether there is one data source and no sharded table, so that statements need no
@@ -199,7 +206,7 @@ pub struct Options {
     pub database: String,
     /// Names of the physical databases of the data sources.
     pub physical_databases: Vec<String>,
-    /// Whether the proxy serves further logical databases.
+    /// Whether the proxy serves further logical databases, or must hide those of the servers.
     pub has_other_databases: bool,
     /// Whether the servers are MariaDB.
     pub is_mariadb: bool,

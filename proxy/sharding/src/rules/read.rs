@@ -12,7 +12,7 @@ use super::{
     binding,
 };
 use crate::algorithm::{Algorithm, Naming};
-use crate::groovy;
+use crate::{groovy, protection};
 
 struct Reader<'a> {
     problems: Vec<Diagnostic>,
@@ -44,16 +44,18 @@ pub(super) fn read(rules: &[&Node], sources: &[&str]) -> (Rules, Vec<Diagnostic>
             "SHARDING" => reader.sharding(rule),
             "BROADCAST" => reader.broadcast(rule),
             "SINGLE" | "SINGLE_TABLE" => reader.single(rule),
+            "ENCRYPT" | "MASK" => {}
             tag => reader.fail(rule.line, format!("rules: unsupported rule !{tag}")),
         }
     }
     for table in &mut reader.rules.tables {
         table.lay_out(&reader.rules.sources);
     }
+    reader.rules.protection = protection::read_rules(rules, &reader.rules, &mut reader.problems);
     (reader.rules, reader.problems)
 }
 
-fn text(node: &Node) -> Option<&str> {
+pub(crate) fn text(node: &Node) -> Option<&str> {
     match &node.value {
         Value::Text(text) | Value::Number(text) => Some(text),
         Value::Bool(true) => Some("true"),
@@ -62,7 +64,7 @@ fn text(node: &Node) -> Option<&str> {
     }
 }
 
-fn entries(node: Option<&Node>) -> &[Entry] {
+pub(crate) fn entries(node: Option<&Node>) -> &[Entry] {
     match node.map(|node| &node.value) {
         Some(Value::Map(entries)) => entries,
         _ => &[],

@@ -316,14 +316,13 @@ impl Session {
             .as_ref()
             .filter(|_| !self.has_table_locks());
         let names = match described {
-            Some(sql) => {
-                scratch
-                    .backend
-                    .prepare(sql)
-                    .await
-                    .map_err(|error| error.to_client())?
-                    .columns
-            }
+            Some(sql) => scratch
+                .backend
+                .prepare(sql)
+                .await
+                .map_err(|error| error.to_client())?
+                .columns
+                .to_vec(),
             None => Vec::new(),
         };
         scratch

@@ -75,7 +75,7 @@ impl RowLiterals {
     pub(super) fn new(definitions: &[impl AsRef<[u8]>]) -> Self {
         let columns = definitions
             .iter()
-            .map(|it| Column::read(it.as_ref(), false).unwrap_or_default());
+            .map(|it| Column::read(it.as_ref()).unwrap_or_default());
         let columns: Vec<Column> = columns.collect();
         let types = columns
             .iter()
@@ -411,10 +411,10 @@ pub(super) fn with_real_names(
         &[]
     };
     let renamed = |(at, definition): (usize, Bytes)| {
-        let Some(mut column) = Column::read(&definition, false) else {
+        let Some(mut column) = Column::read(&definition) else {
             return definition;
         };
-        if let Some(real) = described.get(at).and_then(|real| Column::read(real, false)) {
+        if let Some(real) = described.get(at).and_then(|real| Column::read(real)) {
             let flags = column.flags & !KEY_FLAGS | real.flags & KEY_FLAGS;
             column = Column {
                 kind: column.kind,

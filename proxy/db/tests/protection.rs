@@ -1,0 +1,259 @@
+//! Tests of encrypted and masked columns on real servers.
+
+use diwan_mysql::{Execute, Kind, Parameter, write_counted};
+
+use crate::sessions::number;
+use crate::support::{Client, Running, Server, alone, is_mysql, servers};
+
+const RULES: &str = "- !ENCRYPT
+  tables:
+    item:
+      columns:
+        name: {cipher: {name: name_cipher, encryptorName: aes}, assistedQuery: {name: name_hash, encryptorName: md5}}
+  encryptors:
+    aes: {type: AES, props: {aes-key-value: example-key, digest-algorithm-name: SHA-1}}
+    md5: {type: MD5, props: {salt: s1}}
+- !MASK
+  tables:
+    account:
+      columns: {phone: {maskAlgorithm: middle}, card: {maskAlgorithm: middle}, born: {maskAlgorithm: middle}}
+  maskAlgorithms:
+    middle: {type: KEEP_FIRST_N_LAST_M, props: {first-n: 3, last-m: 4, replace-char: '*'}}
+";
+
+const CREATE_ITEM: &str =
+    "CREATE TABLE item (id INT PRIMARY KEY, name_cipher VARCHAR(64), n INT, name_hash CHAR(32))";
+
+const WRITES: [&str; 8] = [
+    "INSERT INTO item VALUES (1, 'hello', 1), (2, 'Zoë 😀', 1), (3, NULL, 2), (4, 'hello', 2), (5, '', 3)",
+    "INSERT INTO item (name, id) VALUES (42, 6), (-0.50, 7), ('it''s', 8), (DEFAULT, 9)",
+    "INSERT INTO item SET id = 10, name = 'ten'",
+    "INSERT INTO item VALUES (10, 'Hello', 0) ON DUPLICATE KEY UPDATE name = VALUES(name), n = 7",
+    "REPLACE INTO item VALUES (11, 'old', 0), (12, 'gone', 0)",
+    "UPDATE item SET item.name = 'new', n = 9 WHERE name = 'old'",
+    "UPDATE item i SET name = name WHERE i.name IS NOT NULL",
+    "DELETE FROM item WHERE name IN ('gone', 'absent')",
+];
+
+const READS: [&str; 16] = [
+    "SELECT * FROM item ORDER BY id",
+    "SELECT*FROM item WHERE id = 2",
+    "SELECT i.*, name AS other FROM item i ORDER BY n DESC, 1 LIMIT 2, 5",
+    "SELECT id FROM item WHERE 'hello' = name OR name <=> NULL ORDER BY id",
+    "SELECT id FROM item WHERE name NOT IN ('hello', '42') AND name <> '' ORDER BY id",
+    "SELECT id, name = 'hello', name IS NULL FROM item ORDER BY id",
+    "SELECT COUNT(name), COUNT(DISTINCT name) FROM item",
+    "SELECT DISTINCT name FROM item WHERE id IN (1, 4, 30)",
+    "SELECT name, COUNT(*) FROM item GROUP BY name ORDER BY MIN(id)",
+    "SELECT name, COUNT(*) FROM item GROUP BY name HAVING name = 'hello'",
+    "SELECT * FROM item a JOIN item b ON a.name = b.name AND a.id < b.id",
+    "SELECT a.id, b.name FROM item a LEFT JOIN item b ON b.id = a.id + 1 ORDER BY a.id",
+    "SELECT id FROM item WHERE name IN (SELECT name FROM item WHERE n = 2) ORDER BY id",
+    "SELECT * FROM (SELECT id, name AS x FROM item) d WHERE x = 'hello' ORDER BY id",
+    "WITH d AS (SELECT * FROM item) SELECT name FROM d WHERE n = 9",
+    "SELECT id, name FROM item WHERE id = 1 UNION SELECT id, name FROM item WHERE id = 2 ORDER BY id",
+];
+
+fn with_rules(text: String) -> String {
+    let key = if text.contains("rules:") {
+        ""
+    } else {
+        "rules:\n"
+    };
+    text.replace("authority:", &format!("{key}{RULES}authority:"))
+}
+
+/// Runs a test through a proxy for one data source, and through one for three.
+fn in_both_modes(name: &str, test: impl Fn(&mut Client)) {
+    let addresses = servers().map(Server::address);
+    for count in [1, 3] {
+        for server in servers() {
+            server.client("").recreate(name);
+        }
+        let configure = |text| with_rules(if count == 1 { alone(text) } else { text });
+        let running = Running::with(&addresses[..count], name, configure, None);
+        test(&mut running.client());
+    }
+}
+
+fn counted(values: &[&str]) -> Vec<u8> {
+    let mut out = Vec::new();
+    values
+        .iter()
+        .for_each(|value| write_counted(&mut out, value.as_bytes()));
+    out
+}
+
+fn string(text: &str) -> Parameter {
+    Parameter {
+        kind: Kind::VAR_STRING,
+        is_unsigned: false,
+        value: Some(counted(&[text])),
+    }
+}
+
+fn binary_row(values: &[&str]) -> Vec<u8> {
+    [vec![0, 0], counted(values)].concat()
+}
+
+/// Returns the rows of a prepared statement, which must be the same with a cursor.
+fn prepared_rows(client: &mut Client, sql: &str) -> Vec<Vec<u8>> {
+    let statement = client.prepare(sql).expect(sql).statement;
+    let rows = client.execute(statement, &[]).expect(sql).payloads;
+
+    let mut payload = Execute::write(statement, &[]);
+    payload[5] = Execute::CURSOR;
+    client.write_only(&payload);
+    client.next().expect(sql);
+    assert_eq!(
+        client.fetch(statement, 100).unwrap().payloads,
+        rows,
+        "{sql}"
+    );
+    rows
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn an_encrypted_table_behaves_like_a_clear_one() {
+    servers()[0].client("").recreate("unencrypted");
+
+    in_both_modes("encrypted", |client| {
+        let mut reference = servers()[0].client("unencrypted");
+        reference.ok(
+            "CREATE TABLE item (id INT PRIMARY KEY, name VARCHAR(20) COLLATE utf8mb4_bin, n INT)",
+        );
+        client.ok(CREATE_ITEM);
+
+        for sql in WRITES {
+            assert_eq!(
+                client.ok(sql).done.affected_rows,
+                reference.ok(sql).done.affected_rows,
+                "{sql}"
+            );
+        }
+        for sql in READS {
+            let [actual, expected] = [client.ok(sql), reference.ok(sql)].map(|result| {
+                let names = result
+                    .columns
+                    .into_iter()
+                    .map(|column| String::from_utf8(column.name));
+                (Vec::from_iter(names), result.rows)
+            });
+            assert_eq!(actual, expected, "{sql}");
+
+            let statement = reference.prepare(sql).unwrap().statement;
+            assert_eq!(
+                prepared_rows(client, sql),
+                reference.execute(statement, &[]).unwrap().payloads,
+                "{sql}"
+            );
+        }
+
+        let catalog = "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_NAME = 'item' ORDER BY ORDINAL_POSITION";
+        for sql in ["SHOW FULL COLUMNS FROM item", catalog] {
+            let names = client.ok(sql).rows.into_iter().map(|row| row[0].clone());
+            assert_eq!(Vec::from_iter(names), ["id", "name", "n"]);
+        }
+        reference.ok("DROP TABLE item");
+    });
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn stored_values_are_those_of_shardingsphere() {
+    in_both_modes("ciphertexts", |client| {
+        let mut server = servers()[0].client("ciphertexts");
+        client.ok(CREATE_ITEM);
+        server.ok("INSERT INTO item VALUES (0, '6teWOMvV0B6j0/eZhjRvkA==', 0, '4d26e140ab858ac95cad9d46753b3d50')");
+        let select = client
+            .prepare("SELECT name FROM item WHERE name = ?")
+            .unwrap()
+            .statement;
+        assert_eq!(
+            client.execute(select, &[string("hello")]).unwrap().payloads,
+            [binary_row(&["hello"])]
+        );
+
+        let insert = client
+            .prepare("INSERT INTO item (id, name) VALUES (?, ?)")
+            .unwrap();
+        assert_eq!(insert.parameters, 2);
+        client
+            .execute(
+                insert.statement,
+                &[number(3), string("longer than one block")],
+            )
+            .unwrap();
+        let decrypted = "SELECT AES_DECRYPT(FROM_BASE64(name_cipher), LEFT(UNHEX(SHA1('example-key')), 16)) FROM item WHERE id = 3";
+        assert_eq!(server.text(decrypted), "longer than one block");
+
+        if is_mysql() {
+            client.ok("INSERT INTO item VALUES (3, 'again', 0) AS new ON DUPLICATE KEY UPDATE name = new.name");
+        } else {
+            client.ok("DELETE FROM item WHERE id = 3");
+            let mut bulk = crate::prepared::bulk(insert.statement, [3]);
+            bulk.pop();
+            client.write_only(&[bulk, vec![0], counted(&["again"])].concat());
+            client.next().unwrap();
+        }
+        assert_eq!(server.text(decrypted), "again");
+
+        assert_eq!(
+            client.error(&format!(
+                "INSERT IGNORE INTO item VALUES (6, '{}', 0)",
+                "x".repeat(48)
+            )),
+            1406
+        );
+        server.ok("UPDATE item SET name_cipher = 'clear' WHERE id = 3");
+        assert_eq!(client.error("SELECT * FROM item ORDER BY id"), 1105);
+        assert_eq!(client.text("SELECT name FROM item WHERE id = 0"), "hello");
+    });
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn masked_values_reach_no_client() {
+    in_both_modes("masked", |client| {
+        client.ok("CREATE TABLE account (id INT, phone VARCHAR(20), card BIGINT, born DATETIME(2), n INT, UNIQUE (phone, n))");
+        for id in [0, 1, 3] {
+            client.ok(&format!("INSERT INTO account VALUES ({id}, '123-567-8901', 111222333, '2000-01-02 03:04:05', {id})"));
+        }
+
+        let masked = ["123*****8901", "111**2333", "200***************5.00"];
+        for sql in [
+            "SELECT phone, card, born FROM account WHERE phone = '123-567-8901' ORDER BY card LIMIT 1",
+            "SELECT b.phone AS p, b.card, b.born FROM account a JOIN account b ON b.id = a.id + 1",
+            "/* SHARDINGSPHERE_HINT: DATA_SOURCE_NAME=ds_0 */ SELECT phone, card, born FROM masked.account LIMIT 1",
+        ] {
+            assert_eq!(client.ok(sql).rows, [masked], "{sql}");
+            assert_eq!(prepared_rows(client, sql), [binary_row(&masked)], "{sql}");
+        }
+
+        let duplicate = client
+            .query("UPDATE account SET n = 0 WHERE id = 3")
+            .unwrap_err();
+        assert!(
+            duplicate
+                .to_string()
+                .contains("Duplicate entry '***' for key"),
+            "{duplicate}"
+        );
+        client.ok("SELECT id FROM account WHERE phone = 0");
+        let warnings = client.text("SHOW WARNINGS");
+        assert!(
+            warnings.contains("'***'") && !warnings.contains("567"),
+            "{warnings}"
+        );
+
+        servers()[0]
+            .client("masked")
+            .ok("ALTER TABLE account MODIFY phone VARCHAR(20) FIRST");
+        assert!(
+            !client
+                .text("SELECT * FROM account WHERE id = 0")
+                .contains("567")
+        );
+    });
+}

@@ -1,0 +1,302 @@
+//! Tests of encrypted and masked columns.
+
+use diwan_sharding::{Column, Context, Options, Planner, Rules, Value, ValueRule};
+use proptest::prelude::*;
+use proptest::sample::Index;
+use proptest::test_runner::RngSeed;
+
+use crate::{planner, schema};
+
+const COLUMN: &str = "{cipher: {name: secret_cipher, encryptorName: aes}, assistedQuery: {name: secret_hash, encryptorName: md5}}";
+const MASK: &str = "KEEP_FIRST_N_LAST_M, props: {first-n: 3, last-m: 4, replace-char: '*'}";
+
+fn rules(column: &str, mask: &str) -> String {
+    format!(
+        "rules:
+- !SHARDING
+  tables:
+    person:
+      actualDataNodes: ds_0.person_${{0..1}}
+      tableStrategy: {{standard: {{shardingColumn: id, shardingAlgorithmName: id}}}}
+  shardingAlgorithms: {{id: {{type: MOD, props: {{sharding-count: 2}}}}}}
+- !ENCRYPT
+  tables: {{person: {{columns: {{secret: {column}}}}}}}
+  encryptors:
+    aes: {{type: AES, props: {{aes-key-value: example-key, digest-algorithm-name: SHA-1}}}}
+    md5: {{type: MD5, props: {{salt: s1}}}}
+- !MASK
+  tables: {{person: {{columns: {{phone: {{maskAlgorithm: mask}}}}}}}}
+  maskAlgorithms: {{mask: {{type: {mask}}}}}
+"
+    )
+}
+
+fn shop(column: &str, mask: &str) -> Planner {
+    let mut options = Options {
+        database: "shop".to_owned(),
+        physical_databases: vec!["shop_0".to_owned()],
+        ..Options::default()
+    };
+    let tables = [
+        "person_0: id int; secret_cipher text; secret_hash char(32); phone text; note text",
+        "visit: id int; note text",
+    ];
+    schema("ds_0", &tables, &mut options.schema);
+    planner(&rules(column, mask), &["ds_0"], options)
+}
+
+fn stored(planner: &Planner, sql: &str) -> String {
+    let protected = planner.protect(sql.as_bytes(), &[], &Context::default());
+    let protected = protected.unwrap_or_else(|error| panic!("{sql}: {error}"));
+    let written = protected.unwrap_or_default().statement;
+    written.map_or(sql.to_owned(), |written| {
+        String::from_utf8(written.sql)
+            .unwrap()
+            .replace('`', "")
+            .replace("  ", " ")
+    })
+}
+
+fn value_rule(planner: &Planner, name: &str) -> ValueRule {
+    let sql = format!("SELECT {name} FROM person");
+    let protected = planner.protect(sql.as_bytes(), &[], &Context::default());
+    let rules = protected.unwrap().unwrap().result.unwrap();
+
+    assert!(rules.bind(&mut []).is_err() && rules.bind(&mut [Column::default()]).is_err());
+    let column = Column {
+        name: name.into(),
+        collation: 45,
+        ..Column::default()
+    };
+    rules.bind(&mut [column]).unwrap().remove(0).unwrap()
+}
+
+fn rejected_uses() -> Vec<String> {
+    let lines = include_str!("data/protection.txt")
+        .lines()
+        .filter(|line| !line.starts_with('#'));
+    lines
+        .flat_map(|line| ["secret", "phone"].map(|column| line.replace("$c", column)))
+        .collect()
+}
+
+/// ShardingSphere-JDBC 5.5.2 has stored these values.
+#[test]
+fn ciphertexts_equal_those_of_shardingsphere() {
+    let planner = shop(COLUMN, MASK);
+    let rule = value_rule(&planner, "secret");
+
+    for (literal, cipher, hash) in [
+        (
+            "'hello'",
+            "6teWOMvV0B6j0/eZhjRvkA==",
+            "4d26e140ab858ac95cad9d46753b3d50",
+        ),
+        (
+            "''",
+            "Ccoc204057Cm647Sy+tptw==",
+            "8ddf878039b70767c4a5bcf4f0c4f65e",
+        ),
+        (
+            "42",
+            "gYzEjbDNhi8h5XXy7S1hCQ==",
+            "198d35fee081dd3867d15d6d08c18c03",
+        ),
+        (
+            "1.50",
+            "E+nAZPAGwmEaschPyj+GJA==",
+            "d7a706c91d9564469963063b1a20782a",
+        ),
+    ] {
+        assert_eq!(
+            stored(
+                &planner,
+                &format!("UPDATE person SET secret = {literal} WHERE secret <> {literal}")
+            ),
+            format!(
+                "UPDATE person SET secret_cipher = '{cipher}', secret_hash = '{hash}' WHERE person.secret_hash <> '{hash}'"
+            )
+        );
+        assert_eq!(
+            rule.apply(cipher.as_bytes()),
+            Ok(Some(literal.trim_matches('\'').into()))
+        );
+    }
+    assert!(rule.apply(b"hello").is_err());
+}
+
+#[test]
+fn a_plain_column_is_written_and_can_be_queried() {
+    let planner = shop(
+        "{cipherColumn: secret_cipher, plainColumn: note, encryptorName: aes, queryWithCipherColumn: false}",
+        MASK,
+    );
+
+    assert_eq!(
+        stored(&planner, "INSERT INTO person (id, secret) VALUES (1, 42)"),
+        "INSERT INTO person (id, secret_cipher, note) VALUES (1, 'gYzEjbDNhi8h5XXy7S1hCQ==', 42)"
+    );
+    assert_eq!(
+        stored(&planner, "SELECT secret FROM person WHERE secret LIKE '4%'"),
+        "SELECT person.note AS secret FROM person WHERE person.note LIKE '4%'"
+    );
+}
+
+#[test]
+fn masks_hide_the_configured_characters() {
+    for (kind, properties, value, expected) in [
+        (
+            "KEEP_FIRST_N_LAST_M",
+            "first-n: 3, last-m: 4",
+            "12345678901",
+            "123****8901",
+        ),
+        ("KEEP_FIRST_N_LAST_M", "first-n: 3, last-m: 4", "abc", "abc"),
+        (
+            "MASK_FIRST_N_LAST_M",
+            "first-n: 1, last-m: 2",
+            "张三丰先生",
+            "*三丰**",
+        ),
+        ("MASK_FIRST_N_LAST_M", "first-n: 3, last-m: 4", "abc", "***"),
+        ("KEEP_FROM_X_TO_Y", "from-x: 1, to-y: 2", "abcde", "*bc**"),
+        ("MASK_FROM_X_TO_Y", "from-x: 1, to-y: 2", "abcde", "a**de"),
+        (
+            "MASK_BEFORE_SPECIAL_CHARS",
+            "special-chars: '@'",
+            "zoë@a@b",
+            "***@a@b",
+        ),
+        (
+            "MASK_AFTER_SPECIAL_CHARS",
+            "special-chars: '@a'",
+            "zoë@a@b",
+            "zoë@a**",
+        ),
+        (
+            "MASK_AFTER_SPECIAL_CHARS",
+            "special-chars: '@'",
+            "abc",
+            "abc",
+        ),
+        (
+            "MD5",
+            "salt: s1",
+            "hello",
+            "4d26e140ab858ac95cad9d46753b3d50",
+        ),
+        (
+            "GENERIC_TABLE_RANDOM_REPLACE",
+            "digital-codes: '7,7', special-codes: '#'",
+            "1-2",
+            "7#7",
+        ),
+    ] {
+        let planner = shop(
+            COLUMN,
+            &format!("{kind}, props: {{{properties}, replace-char: '*'}}"),
+        );
+        assert_eq!(
+            value_rule(&planner, "phone").apply(value.as_bytes()),
+            Ok(Some(expected.into())),
+            "{kind}"
+        );
+    }
+}
+
+#[test]
+fn uses_with_a_wrong_or_unmasked_result_are_rejected() {
+    let planner = shop(COLUMN, MASK);
+    for sql in rejected_uses() {
+        let outcome = planner.protect(sql.as_bytes(), &[], &Context::default());
+        assert_eq!(
+            outcome.err().map(|rejection| rejection.number),
+            Some(1235),
+            "{sql}"
+        );
+    }
+}
+
+#[test]
+fn harmless_statements_are_unchanged() {
+    let planner = shop(COLUMN, MASK);
+    for sql in [
+        "SELECT UPPER(note) AS secret FROM person FORCE INDEX (phone) WHERE phone IN ('1', '2') ORDER BY phone",
+        "SELECT v.phone FROM (SELECT id, note AS phone FROM visit) v JOIN person p ON p.id = v.id",
+        "SELECT * FROM other.person",
+        "SET @n = (SELECT COUNT(*) FROM person)",
+        "CREATE TABLE person (id INT, secret_cipher TEXT, phone TEXT, KEY secret (secret_hash, phone(3)))",
+        "CREATE TABLE card (secret TEXT, id INT, FOREIGN KEY (id) REFERENCES person (id))",
+        "CREATE UNIQUE INDEX phone ON person (phone)",
+        "ALTER TABLE person CHANGE COLUMN phone phone TEXT AFTER secret_hash, DROP COLUMN secret",
+        "LOCK TABLE person WRITE",
+        "SHOW CREATE TABLE person",
+        "TRUNCATE TABLE person",
+    ] {
+        assert_eq!(stored(&planner, sql), sql);
+    }
+}
+
+#[test]
+fn unsupported_rules_prevent_the_start() {
+    for (from, to, expected) in [
+        ("type: AES", "type: RC4", "unsupported type RC4"),
+        ("assistedQuery", "likeQuery", "LIKE on an encrypted column"),
+        ("assistedQuery", "assisted", "unknown key assisted"),
+        (
+            "encryptorName: md5",
+            "encryptorName: sha",
+            "sha is not defined",
+        ),
+        ("secret_hash", "secret_cipher", "used twice"),
+        ("{secret:", "{id:", "shard key"),
+        ("first-n: 3", "first-n: -3", "whole number"),
+        ("'*'", "'**'", "one character"),
+    ] {
+        let root = diwan_document::parse(&rules(COLUMN, MASK).replace(from, to), true).unwrap();
+        let (_, problems) = Rules::read(
+            &Vec::from_iter(root.get("rules").unwrap().items()),
+            &["ds_0"],
+        );
+        assert!(
+            problems
+                .iter()
+                .any(|problem| problem.is_fatal && problem.text.contains(expected)),
+            "{problems:?}"
+        );
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn any_text_survives_encryption(text: String) {
+        let planner = shop(COLUMN, MASK);
+        let parameters = [Value::Text(text.clone().into())];
+        let protected = planner.protect(b"UPDATE person SET secret = ?", &parameters, &Context::default());
+
+        let arguments = protected.unwrap().unwrap().statement.unwrap().parameters;
+        let diwan_sharding::Argument::New(Value::Text(cipher)) = &arguments[0] else {
+            panic!("{arguments:?}");
+        };
+        prop_assert_eq!(value_rule(&planner, "secret").apply(cipher), Ok(Some(text.into())));
+    }
+
+    /// Joins the start of one statement with each end of another.
+    #[test]
+    fn spliced_statements_cause_no_panic(first: Index, second: Index, cut: Index) {
+        let planner = shop(COLUMN, MASK);
+        let mut statements = rejected_uses();
+        statements.extend(include_str!("data/privileges.txt").lines().map(str::to_owned));
+        let start: Vec<&str> = first.get(&statements).split(' ').collect();
+        let end: Vec<&str> = second.get(&statements).split(' ').collect();
+
+        for skipped in 0..=end.len() {
+            let sql = [&start[..=cut.index(start.len())], &end[skipped..]].concat().join(" ");
+            let _ = planner.protect(sql.as_bytes(), &[], &Context::default());
+            let outcome = planner.authorize(sql.as_bytes(), &Context::default(), &[]);
+            prop_assert!(outcome.is_err() || !sql.contains("* FROM pay.wage") || sql.contains(['#', '/', '\'', '(']), "{sql}");
+        }
+    }
+}
