@@ -4,6 +4,7 @@
 db.py [CASE...] [--rounds N] [--seconds N] [--threads 1,32]      point, shards, transfer, latency, memory; all if none is named
 Needs MariaDB's server and client, sysbench, HAProxy and `cargo build --profile dist -p diwan-cli`. --shardingsphere FOLDER has the jars of
 its proxy (5.1): that one listens at every address, so all of it runs in a network namespace with nothing but a loopback, which needs root.
+`shards` is a prepared point select on four shards. Its CPU is also shown as a multiple of HAProxy's, which relays to one database.
 `latency` is a transfer of one client beside the same in a plain transaction and by hand, in turns; --real-time keeps others from the cores.
 CPU is that of a proxy for each query; `others` are cores that were busy with neither proxy, databases nor sysbench: above 0.1 believe CPU only.
 """
@@ -47,7 +48,7 @@ end
 """
 SCRIPTS = {
     "point": ["oltp_point_select", "--tables=1", f"--table-size={ROWS}", "--db-ps-mode=disable"],
-    "shards": ["oltp_point_select", "--tables=1", f"--table-size={ROWS}"],
+    "shards": ["oltp_point_select", "--tables=1", f"--table-size={ROWS}", "--db-ps-mode=auto"],
     "transfer": ["transfer.lua"],
 }
 # What each proxy is told: the sources of a database, and which tables are divided over them.
@@ -201,10 +202,13 @@ def compare(bench: Bench, case: str, targets: dict[str, tuple[int, int]], thread
             for name, (port, pid) in targets.items():
                 if run := bench.load(case, port, pid, count, bench.seconds):
                     runs.setdefault((count, name), []).append(run)
-    print(f"\n| {case} | connections | per second | proxy CPU us | p50 ms | others |\n" + "|---" * 6 + "|")
+    print(f"\n| {case} | connections | per second | proxy CPU us | times HAProxy | p50 ms | others |\n" + "|---" * 7 + "|")
     for (count, name), group in sorted(runs.items(), key=lambda item: item[0][0]):
         middle = {key: statistics.median(run[key] for run in group) for key in group[0]}
-        print(f"| {name} | {count} | {middle['per_s']:.0f} | {middle['cpu_us']:.1f} | {middle['p50_ms']:.2f} | {middle['others']:.2f} |", flush=True)
+        relay_us = statistics.median([run["cpu_us"] for run in runs.get((count, "haproxy"), [])] or [0])
+        ratio = f"{middle['cpu_us'] / relay_us:.2f}" if relay_us and middle["cpu_us"] else ""
+        cells = f"{middle['per_s']:.0f} | {middle['cpu_us']:.1f} | {ratio} | {middle['p50_ms']:.2f} | {middle['others']:.2f}"
+        print(f"| {name} | {count} | {cells} |", flush=True)
 
 
 def log_in(port: int, database: str = "bank") -> socket.socket:
