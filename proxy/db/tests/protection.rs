@@ -257,3 +257,47 @@ fn masked_values_reach_no_client() {
         );
     });
 }
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_backfill_encrypts_existing_rows_and_resumes() {
+    let before = Running::start("backfill");
+    let mut stored = before.client();
+    stored.ok("CREATE TABLE item (id MEDIUMINT, tag BINARY(1) DEFAULT x'ff', name TEXT, name_cipher VARCHAR(24), \
+               name_hash CHAR(32), edited DATETIME ON UPDATE CURRENT_TIMESTAMP, PRIMARY KEY (id, tag))");
+    let rows: Vec<String> = (0..250)
+        .map(|index| format!("({}, 'é{index}')", 3 * index))
+        .collect();
+    stored.ok(&format!(
+        "INSERT INTO item (id, name) VALUES {}, (1, 'longer than one block'), (2, ''), (5, NULL)",
+        rows.join(", ")
+    ));
+
+    let with_plain = |text| with_rules(text).replace("{cipher:", "{plainColumn: name, cipher:");
+    let running = Running::with(
+        &servers().map(Server::address),
+        "backfill",
+        with_plain,
+        None,
+    );
+    let mut client = running.client();
+    let backfill = "BACKFILL ENCRYPTED COLUMNS item";
+    assert_eq!(
+        Client::connect(running.address, "ann", "ann", "bank")
+            .unwrap()
+            .error(backfill),
+        1227
+    );
+
+    assert_eq!(client.error(backfill), 1406);
+    client.ok("ALTER TABLE item MODIFY name_cipher TEXT");
+    assert_eq!(client.ok(backfill).done.affected_rows, 2);
+    assert_eq!(client.ok(backfill).done.affected_rows, 0);
+
+    let all = "SELECT id, name FROM item ORDER BY id";
+    assert_eq!(client.text(all), stored.text(all));
+    assert_eq!(
+        client.text("SELECT id, edited FROM item WHERE name = 'é249'"),
+        "747 NULL"
+    );
+}

@@ -18,7 +18,7 @@ pub(crate) fn check_tokens(lexed: &Lexed<'_>, context: &Context) -> Result<(), R
                 format!(
                     "the text at byte {gap_start} is ambiguous, so the proxy cannot check the statement"
                 ),
-                "Use utf8mb4, quote names with backticks, and do not nest comments",
+                "Use utf8mb4, and remove nested comments and unusual quoting",
             ));
         }
         gap_start = token.range().end;
@@ -39,7 +39,9 @@ fn is_ambiguous(lexed: &Lexed<'_>, at: usize, context: &Context) -> bool {
         // Servers skip a number with an incomplete exponent, such as `1.e`.
         Kind::Decimal => matches!(lexed.sql.get(token.range().end), Some(b'e' | b'E')),
         Kind::Word => may_have_space(),
-        Kind::UserVariable | Kind::SystemVariable => may_have_space() || text.contains(&b'\\'),
+        // The session would not recognise a quoted variable as one that it manages.
+        Kind::SystemVariable => !text.is_ascii() || text.iter().any(|byte| b"`'\"".contains(byte)),
+        Kind::UserVariable => may_have_space() || text.contains(&b'\\'),
         // The double-byte character sets differ in the bytes that start a character.
         Kind::Text | Kind::Name if TWO_BYTES.contains(&context.collation) => {
             let is_unclear = |pair: &[u8]| !pair[0].is_ascii() && b"\\`".contains(&pair[1]);

@@ -81,6 +81,7 @@ pub fn fuzz_all(data: &[u8]) {
     if let Some(planner) = &*PLANNER {
         let _ = planner.prepare(sql, &context);
         let _ = planner.qualifiers(sql, &context);
+        let _ = planner.backfills(sql, &context);
         let _ = planner.authorize(sql, &context, &[]);
         let _ = planner.protect(sql, &parameters, &context);
         let _ = planner

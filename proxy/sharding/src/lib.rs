@@ -44,7 +44,7 @@ pub use planner::{
     Federation, Fragment, FragmentRows, JoinKeys, Keys, Planner, Qualifier, Subquery, Worker,
 };
 pub use privileges::Denial;
-pub use protection::{Protected, ResultRules, ValueError, ValueRule};
+pub use protection::{Backfill, Protected, ResultRules, ValueError, ValueRule};
 pub use rewrite::Written;
 pub use route_template::{RouteTemplate, TextSettings};
 pub use rules::{Diagnostic, Options, Rules};

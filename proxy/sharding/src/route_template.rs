@@ -110,7 +110,7 @@ impl RouteTemplate {
         let statement = planner.cache.parse(&lexed).ok()?;
         let schema = planner.schema();
         let mut names = Names::new(&lexed, &planner.rules, &schema, &planner.database);
-        analyse(&statement, &mut names)?;
+        resolve_names(&statement, &mut names)?;
 
         let mut key_parameters = Vec::new();
         let mut tables = Vec::new();
@@ -249,7 +249,7 @@ impl RouteTemplate {
 }
 
 /// Resolves the names of a statement, unless parameters other than shard keys can affect its plan.
-fn analyse<'s>(statement: &'s Statement, names: &mut Names<'s, '_>) -> Option<()> {
+fn resolve_names<'s>(statement: &'s Statement, names: &mut Names<'s, '_>) -> Option<()> {
     let (source, assignments, filter) = match statement {
         Statement::Query(query)
             if query.others.is_empty()

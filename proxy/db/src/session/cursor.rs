@@ -144,11 +144,11 @@ impl Session {
         self.forget_notes();
         self.cluster.counters.statements.fetch_add(1, Relaxed);
         let previous = self.collect();
-        let answered = self
+        let outcome = self
             .run_or_federate(plan, &statement.sql, Some(&statement.parameters))
             .await;
         let cursor = self.collected(previous).await;
-        let (ending, mut done) = self.hide_values(&statement, answered)?;
+        let (ending, mut done) = self.hide_values(&statement, outcome)?;
         let mut cursor = cursor?;
 
         cursor.filter = statement

@@ -8,7 +8,7 @@ use diwan_sharding::Qualifier;
 use super::Session;
 use crate::cluster::Database;
 
-pub(super) fn mentions(sql: &[u8], name: &str) -> bool {
+pub(super) fn contains_name(sql: &[u8], name: &str) -> bool {
     sql.windows(name.len().max(1))
         .any(|part| part.eq_ignore_ascii_case(name.as_bytes()))
 }
@@ -59,8 +59,9 @@ impl Session {
             return Ok(());
         }
         let fallback = self.fallback_database();
-        let is_other =
-            |other: &Arc<Database>| !Arc::ptr_eq(other, &fallback) && mentions(sql, &other.name);
+        let is_other = |other: &Arc<Database>| {
+            !Arc::ptr_eq(other, &fallback) && contains_name(sql, &other.name)
+        };
         let mut chosen: Option<Arc<Database>> = None;
         if self.selected.is_none() || self.cluster.databases.iter().any(is_other) {
             for qualifier in fallback.planner.qualifiers(sql, &self.context) {

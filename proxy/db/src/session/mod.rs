@@ -9,6 +9,7 @@
 //!   and is closed if that is uncertain. It must not be reset: after a connection with a prepared
 //!   branch is reset, MariaDB returns OK to `XA COMMIT` without committing.
 
+mod backfill;
 mod binding;
 mod bulk;
 mod client;

@@ -4,7 +4,7 @@ use diwan_mysql::ServerError;
 use diwan_sharding::{Denial, Qualifier};
 
 use super::Session;
-use super::databases::mentions;
+use super::databases::contains_name;
 use crate::login::database_denied;
 
 impl Session {
@@ -52,7 +52,7 @@ impl Session {
                 .physical
                 .iter()
                 .filter(|name| **name != own.name && !own.physical.contains(name));
-            for physical in foreign.filter(|name| mentions(sql, name)) {
+            for physical in foreign.filter(|name| contains_name(sql, name)) {
                 let is_physical = |qualifier: &Qualifier| matches!(qualifier, Qualifier::Named(name) | Qualifier::Possible(name) if name.eq_ignore_ascii_case(physical));
                 if own
                     .planner

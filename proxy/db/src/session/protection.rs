@@ -26,7 +26,7 @@ pub(super) struct StoredStatement<'a> {
 
 /// Removes the quoted values from a server's message. The name of a duplicate key is kept, because
 /// frameworks read it.
-fn redact(number: u16, message: &mut Vec<u8>) {
+fn redact_values(number: u16, message: &mut Vec<u8>) {
     if !QUOTES_VALUE.contains(&number) {
         return;
     }
@@ -83,6 +83,10 @@ impl Session {
         sql: &[u8],
         parameters: Option<&[Parameter]>,
     ) -> Result<(), CommandError> {
+        if let Some(backfills) = self.database.planner.backfills(sql, &self.context)? {
+            return Box::pin(self.backfill(backfills)).await;
+        }
+
         let mut stored = self.protect(sql, parameters.unwrap_or_default())?;
         let format = if parameters.is_some() {
             Format::Binary
@@ -115,14 +119,14 @@ impl Session {
 
         for note in &mut self.notes {
             if let [_, Some(number), Some(message)] = &mut note[..] {
-                redact(
+                redact_values(
                     String::from_utf8_lossy(number).parse().unwrap_or_default(),
                     message,
                 );
             }
         }
         if let Err(CommandError::Told(ServerError { number, text, .. })) = &mut outcome {
-            redact(*number, text);
+            redact_values(*number, text);
         }
         outcome
     }

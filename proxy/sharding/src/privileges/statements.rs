@@ -222,7 +222,7 @@ impl Confinement<'_> {
                 .collect();
             let target = words.join(".");
 
-            if !target.is_ascii()
+            if !target.bytes().all(|byte| byte.is_ascii_graphic())
                 || SERVER_SETTINGS
                     .iter()
                     .any(|prefix| target.starts_with(prefix))

@@ -10,6 +10,7 @@
 //! not visited causes a rejection, so syntax that the parser skips cannot bypass a rule.
 
 mod analysis;
+mod backfill;
 mod encryptor;
 mod expressions;
 mod mask;
@@ -29,6 +30,7 @@ use crate::lexer::Lexed;
 use crate::syntax::{At, Inspected, Inspection, Statement, TableName};
 use crate::{Context, Planner, Rejection, Value, Written};
 use analysis::Analysis;
+pub use backfill::Backfill;
 pub(crate) use read::read_rules;
 pub use results::{ResultRules, ValueError, ValueRule};
 pub(crate) use rules::Protection;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::encryptor::Encryptor;
 use super::mask::Mask;
-use super::scope::resembles;
+use super::scope::is_similar_name;
 use crate::Rejection;
 
 /// The `!ENCRYPT` and `!MASK` rules of one logical database.
@@ -94,10 +94,10 @@ impl TableRule {
     }
 
     /// Returns a rule that has a logical or stored column of this name, apart from accents.
-    pub(super) fn lookalike(&self, name: &str) -> Option<&Arc<ColumnRule>> {
+    pub(super) fn similar_column(&self, name: &str) -> Option<&Arc<ColumnRule>> {
         self.columns
             .iter()
-            .find(|column| column.names().any(|own| resembles(own, name)))
+            .find(|column| column.names().any(|own| is_similar_name(own, name)))
     }
 
     /// Returns the rule that has this logical or stored column.

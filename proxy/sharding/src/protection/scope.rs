@@ -84,7 +84,7 @@ pub(super) fn is_confusable(name: &str) -> bool {
 }
 
 /// Returns whether two names can differ only in case and accents.
-pub(super) fn resembles(one: &str, other: &str) -> bool {
+pub(super) fn is_similar_name(one: &str, other: &str) -> bool {
     let may_have_accent = |letter: char| !letter.is_ascii() && !is_ideograph(letter);
     let may_match = |(one, other): (char, char)| {
         one.eq_ignore_ascii_case(&other) || may_have_accent(one) || may_have_accent(other)
@@ -129,10 +129,10 @@ impl Relation {
     }
 
     /// Returns a protected column that a server might find under a different spelling.
-    fn lookalike(&self, name: &str) -> Option<&Arc<ColumnRule>> {
+    fn similar_column(&self, name: &str) -> Option<&Arc<ColumnRule>> {
         match &self.table {
-            Some(table) => table.lookalike(name),
-            None => lookalike(&self.fields.known, name),
+            Some(table) => table.similar_column(name),
+            None => similar_column(&self.fields.known, name),
         }
     }
 
@@ -143,19 +143,19 @@ impl Relation {
                 stored_in: self.qualifier,
             });
         }
-        candidates(&self.fields.known, name).next()
+        field_candidates(&self.fields.known, name).next()
     }
 }
 
-fn lookalike<'a>(fields: &'a [Field], name: &str) -> Option<&'a Arc<ColumnRule>> {
-    let similar = |field: &&Field| is_confusable(&field.name) || resembles(&field.name, name);
+fn similar_column<'a>(fields: &'a [Field], name: &str) -> Option<&'a Arc<ColumnRule>> {
+    let similar = |field: &&Field| is_confusable(&field.name) || is_similar_name(&field.name, name);
     fields
         .iter()
         .filter(similar)
         .find_map(|field| field.rule.as_ref())
 }
 
-fn candidates(fields: &[Field], name: &str) -> impl Iterator<Item = Candidate> {
+fn field_candidates(fields: &[Field], name: &str) -> impl Iterator<Item = Candidate> {
     let named = fields
         .iter()
         .filter(move |field| is_same_name(&field.name, name));
@@ -175,7 +175,7 @@ impl Candidate {
     }
 }
 
-fn ambiguous(rule: &ColumnRule) -> Rejection {
+fn ambiguous_column(rule: &ColumnRule) -> Rejection {
     rule.reject(
         "distinguished from another column or alias",
         "Qualify each use of the name with a unique table alias",
@@ -243,13 +243,14 @@ impl Analysis<'_> {
                 .collect();
             let column_count = found.len();
             let mut similar = relations()
-                .find_map(|relation| relation.lookalike(name))
+                .find_map(|relation| relation.similar_column(name))
                 .filter(|_| found.is_empty());
 
             // A subquery in the select list can also refer to the aliases of that list.
             if qualifier.is_none() && (distance > 0 || scope.clause == Clause::AfterSelect) {
-                found.extend(candidates(&scope.selected, name));
-                similar = similar.or(lookalike(&scope.selected, name).filter(|_| found.is_empty()));
+                found.extend(field_candidates(&scope.selected, name));
+                similar =
+                    similar.or(similar_column(&scope.selected, name).filter(|_| found.is_empty()));
             }
 
             if let Some(inner) = &innermost {
@@ -261,20 +262,20 @@ impl Analysis<'_> {
                     .filter_map(|outer| outer.rule.as_ref())
                     .find(|rule| rule.mask.is_some())
                 {
-                    Some(rule) => return Err(ambiguous(rule)),
+                    Some(rule) => return Err(ambiguous_column(rule)),
                     None => continue,
                 }
             }
 
             if let Some(rule) = similar {
-                return Err(ambiguous(rule));
+                return Err(ambiguous_column(rule));
             }
             if let Some(rule) = found.iter().find_map(|candidate| candidate.rule.as_ref()) {
                 let differs = found
                     .iter()
                     .any(|candidate| candidate.conversion() != found[0].conversion());
                 if may_be_hidden || differs || column_count > 1 {
-                    return Err(ambiguous(rule));
+                    return Err(ambiguous_column(rule));
                 }
             }
             innermost = found.into_iter().next();

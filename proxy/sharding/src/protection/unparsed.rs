@@ -83,7 +83,7 @@ pub(super) fn check_unanalysed(lexed: &Lexed<'_>, table: &TableRule) -> Result<(
 
     for at in 0..lexed.tokens.len() {
         let name = lexed.is_identifier(at).then(|| lexed.name(at));
-        let may_name_column = name.is_some_and(|name| table.lookalike(&name).is_some());
+        let may_name_column = name.is_some_and(|name| table.similar_column(&name).is_some());
         let is_wildcard = lexed.is(at, "*")
             && !lexed.follows(at, &["("])
             && !matches!(lexed.kind(at + 1), Some(Kind::Integer | Kind::Decimal));
@@ -135,7 +135,7 @@ pub(super) fn check_definition(lexed: &Lexed<'_>, table: &TableRule) -> Result<(
         let is_declaration = is_listed || is_altered_in_place(lexed, at);
         let Some(rule) = table
             .owner(&name)
-            .or_else(|| table.lookalike(&name).filter(|_| !is_declaration))
+            .or_else(|| table.similar_column(&name).filter(|_| !is_declaration))
         else {
             continue;
         };

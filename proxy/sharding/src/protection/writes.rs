@@ -5,10 +5,10 @@ use std::sync::Arc;
 use super::analysis::Analysis;
 use super::rules::{ColumnRule, StoredColumn, is_same_name};
 use super::scope::{Clause, Relation};
-use crate::Rejection;
 use crate::names::place;
 use crate::rewrite::{Bit, identifier};
 use crate::syntax::{At, Column, Delete, Expression, ExpressionKind, Filter, Insert, Rows, Update};
+use crate::{Planner, Rejection};
 
 /// The rule of each column of an INSERT, if the column is encrypted.
 type Targets = Vec<Option<Arc<ColumnRule>>>;
@@ -22,7 +22,7 @@ fn stored_names(rule: &ColumnRule) -> String {
 }
 
 /// Returns the number of ASCII characters that a column type holds, if it is small enough to matter.
-fn capacity(sql_type: &str) -> Option<usize> {
+fn column_capacity(sql_type: &str) -> Option<usize> {
     let mut parts = sql_type.split(['(', ')']);
     match parts.next()? {
         "char" | "varchar" | "binary" | "varbinary" => parts.next()?.parse().ok(),
@@ -329,17 +329,32 @@ impl Analysis<'_> {
         }
         let ciphertext = self.ciphertext(rule, stored, value)?;
 
-        // With IGNORE or a lenient SQL mode, a server would store a prefix that cannot be decrypted.
-        let (_, table) = place(&self.planner.rules, self.schema, &rule.table);
+        self.planner
+            .check_capacity(rule, stored, ciphertext.as_ref().map_or(0, String::len))?;
+        Ok(self.stored_value(value, ciphertext))
+    }
+}
+
+impl Planner {
+    /// Verifies that a ciphertext fits into its column. With IGNORE or a lenient SQL mode, a server
+    /// would store a prefix that cannot be decrypted.
+    pub(super) fn check_capacity(
+        &self,
+        rule: &ColumnRule,
+        stored: &StoredColumn,
+        length: usize,
+    ) -> Result<(), Rejection> {
+        let schema = self.schema();
+        let (_, table) = place(&self.rules, &schema, &rule.table);
         let definition = table.and_then(|table| {
             table
                 .columns
                 .iter()
                 .find(|column| is_same_name(&column.name, &stored.name))
         });
-        let length = ciphertext.as_ref().map_or(0, String::len);
+
         if definition
-            .and_then(|column| capacity(&column.sql_type))
+            .and_then(|column| column_capacity(&column.sql_type))
             .is_some_and(|capacity| length > capacity)
         {
             return Err(Rejection::new(
@@ -350,6 +365,6 @@ impl Analysis<'_> {
             ));
         }
 
-        Ok(self.stored_value(value, ciphertext))
+        Ok(())
     }
 }
