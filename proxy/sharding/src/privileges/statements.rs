@@ -272,6 +272,19 @@ impl Confinement<'_> {
             return Ok(lexed.is_any(2, &OBJECTS) || lexed.is_any(2, &PROGRAMS));
         }
 
+        // `mariadb-dump --routines` sends `SHOW PACKAGE [BODY] STATUS WHERE Db = 'name'`.
+        if lexed.is(1, "PACKAGE") {
+            let status = 2 + usize::from(lexed.is(2, "BODY"));
+            let name = status + 4;
+            let has_filter = (status..)
+                .zip(["STATUS", "WHERE", "Db", "="])
+                .all(|(at, word)| lexed.is(at, word));
+            return Ok(has_filter
+                && lexed.kind(name) == Some(Kind::Text)
+                && lexed.tokens.len() == name + 1
+                && self.check_database(name, true).is_ok());
+        }
+
         let mut subject = 1;
         while lexed.is_any(
             subject,
