@@ -200,6 +200,7 @@ impl Session {
         assignments: &[&Assignment],
     ) -> Result<(), BackendError> {
         let (mut variables, mut users) = (self.with_changes(backend), Vec::new());
+        let had_collation = self.variables.system("collation_connection").is_some();
         for Assignment {
             target, value, sql, ..
         } in assignments
@@ -218,7 +219,9 @@ impl Session {
                     variables = variables.with("timestamp", "DEFAULT");
                 }
                 // Session tracking does not report the collation that these statements select.
-                _ if is_named(b"collat") || *target == Target::Names && !is_named(b"NAMES") => {
+                _ if is_named(b"collat")
+                    || *target == Target::Names && (had_collation || !is_named(b"NAMES")) =>
+                {
                     let rows = backend.rows(b"SELECT @@collation_connection").await?;
                     if let Some([Some(collation)]) = rows.first().map(|row| &row[..]) {
                         variables.set_system(b"collation_connection", collation);
@@ -227,7 +230,19 @@ impl Session {
                 _ => {}
             }
         }
-        self.learn(backend, variables, &users).await
+        self.learn(backend, variables, &users).await?;
+
+        // SET NAMES also gives the results a collation, which appears in column definitions but
+        // cannot be replayed. Mark the variable as unknown, so that this connection also replays it
+        // and all shards describe their columns alike.
+        if assignments
+            .iter()
+            .any(|assignment| assignment.target == Target::Names)
+            && self.variables.system("character_set_results").is_some()
+        {
+            backend.variables = self.variables.with("character_set_results", "").into();
+        }
+        Ok(())
     }
 
     /// Returns the session's variables with the changes that a connection has reported.
