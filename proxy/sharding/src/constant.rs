@@ -11,6 +11,8 @@ use crate::{Context, Value};
 /// Magnitude above which a DOUBLE cannot represent every integer (2^53).
 const DOUBLE_WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
 
+const DATE_BYTES: usize = "2026-12-21".len();
+
 /// The value of a literal or parameter.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Literal {
@@ -293,11 +295,7 @@ pub(crate) fn reach(literal: &Literal, column: Option<&Column>, wants_text: bool
 
 /// Parses a date such as `2026-12-21` or a datetime such as `2026-12-21 02:19:18.5`.
 fn time(text: &str, has_clock: bool) -> Option<DateTime> {
-    let text = text.trim();
-    if let Ok(date) = text.parse::<Date>() {
-        return Some(date.at(0, 0, 0, 0));
-    }
-    let time: DateTime = text.parse().ok()?;
+    let time: DateTime = text.trim().parse().ok()?;
     let is_midnight = time == time.date().at(0, 0, 0, 0);
     (has_clock || is_midnight).then_some(time)
 }
@@ -327,6 +325,20 @@ pub(crate) fn written(
         }
         (Some(Class::Time { digits, .. }), Literal::Text(text)) if is_rounded(text, *digits) => {
             return Err("has more fractional digits than the column and would be rounded");
+        }
+        (
+            Some(Class::Time {
+                has_clock: false, ..
+            }),
+            Literal::Text(text),
+        ) if text.trim_ascii().len() > DATE_BYTES => {
+            // A DATE column discards the time of day.
+            let date: Date = String::from_utf8_lossy(text)
+                .trim()
+                .parse()
+                .map_err(|_| "is not a date")?;
+            let text = date.to_string().bytes().take(DATE_BYTES).collect();
+            return written(&Literal::Text(text), column, wants_text);
         }
         _ => {
             return match reach(literal, column, wants_text) {
