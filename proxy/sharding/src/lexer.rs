@@ -366,7 +366,11 @@ impl Lexer<'_> {
         let end = rest.windows(2).skip(2).position(|pair| pair == b"*/");
         let end = end.ok_or_else(|| self.open("comment", self.at))? + 4;
         let text = rest[2..end].trim_ascii_start();
-        if text.len() > 20 && text[..20].eq_ignore_ascii_case(b"SHARDINGSPHERE_HINT:") {
+        let has_prefix = |prefix: &[u8]| {
+            text.get(..prefix.len())
+                .is_some_and(|start| start.eq_ignore_ascii_case(prefix))
+        };
+        if has_prefix(b"SHARDINGSPHERE_HINT:") || has_prefix(b"ShardingSphere hint:") {
             self.lexed.hints.push(self.at..self.at + end);
         }
         self.at += end;
