@@ -6,6 +6,7 @@ The statements cover session state, keys, upserts, JSON, metadata, DDL and concu
 
 import random
 import re
+import urllib.request
 
 import pymysql
 from shop import USERS, connect, data_sources, is_mariadb, main, options, proxy, recreate, rules, run
@@ -57,10 +58,25 @@ class Pair:
                 different = [[row for row in one["rows"] if row not in other["rows"]] for one, other in [responses, responses[::-1]]]
                 responses = different if any(different) else responses
             self.wrong.append(f"{sql[:200]}: {responses[1]!r:.330}, not {responses[0]!r:.330}")
+        return direct
 
     def script(self, text, **more):
         for sql in filter(None, map(str.strip, text.splitlines())):
             self.same(sql, **more)
+
+    def succeeds(self, text, **more):
+        """Like `script`, but an error on both sides is also wrong."""
+        for sql in filter(None, map(str.strip, text.splitlines())):
+            if error := self.same(sql, **more).get("error"):
+                self.wrong.append(f"{sql}: error {error} on one database")
+
+    def rejected(self, sql, cause):
+        """Runs a statement only through the proxy, which must reject it."""
+        try:
+            self.wrong.append(f"{sql}: returned {run(self.sides[1], sql)}")
+        except pymysql.Error as error:
+            if error.args[0] != 1235 or cause not in error.args[1]:
+                self.wrong.append(f"{sql}: {error}")
 
 
 SHARDED = data_sources() + RULES
@@ -222,6 +238,13 @@ SET timestamp = DEFAULT
 SELECT YEAR(NOW()) > 2001 FROM t WHERE id < 5
 SET NAMES utf8mb4 COLLATE utf8mb4_bin
 SELECT 'a' = 'A', @@collation_connection FROM t WHERE id < 5
+SET NAMES 'utf8mb4' COLLATE 'utf8mb4_unicode_ci'
+SELECT v, l, e FROM t ORDER BY id
+BEGIN
+SELECT a.l, b.v FROM t a JOIN t b ON a.n = b.id
+SET NAMES utf8mb4
+SELECT v, @@collation_connection FROM t ORDER BY id
+COMMIT
 SET character_set_results = NULL
 SELECT DISTINCT HEX(l) FROM t
 SET character_set_results = binary
@@ -395,6 +418,266 @@ def a_failed_alter_can_be_completed(session):
     one.same(alter)
 
 
+@scenario()
+def functions_and_locks(session):
+    one = session()
+    one.succeeds("""
+        INSERT INTO s VALUES (1, 1, 0)
+        CREATE FUNCTION twice(a INT) RETURNS INT DETERMINISTIC RETURN 2 * a
+        CREATE FUNCTION current_number() RETURNS INT READS SQL DATA RETURN (SELECT v FROM s)
+        CREATE FUNCTION next_number() RETURNS INT DETERMINISTIC BEGIN UPDATE s SET v = v + 1; RETURN current_number(); END
+        SELECT shop.twice(n) FROM t WHERE id = 1
+        SELECT id, current_number() FROM t WHERE twice(n) > 4
+        BEGIN
+        UPDATE t SET n = next_number() WHERE id = 2
+        SET @number = next_number()
+        SELECT next_number(), @number
+        SELECT SUM(twice(n)) FROM t
+    """)
+    one.rejected("SELECT current_number() FROM t JOIN u ON u.id = t.n", "session's changes")
+    one.rejected("SELECT next_number() FROM t JOIN u ON u.id = t.n", "side effects")
+    one.succeeds("""
+        ROLLBACK
+        SELECT * FROM s
+    """)
+
+    # Both sides are on one server, whose lock names they would share.
+    owner, other = one.sides[1], session().sides[1]
+    for sql in ["BEGIN", "SELECT * FROM t WHERE id = 1", "SET @granted = GET_LOCK('job', 0)", "COMMIT"]:
+        run(owner, sql)
+    assert run(other, "SELECT GET_LOCK('job', 0)") == [(0,)]
+    assert run(owner, "SELECT @granted, RELEASE_LOCK('job')") == [(1, 1)]
+
+
+def assert_equal_copies(table):
+    with connect(options.server) as root:
+        assert run(root, f"SELECT * FROM shop_0.{table}") == run(root, f"SELECT * FROM shop_1.{table}")
+
+
+@scenario(data_sources() + rules({"t": "id", "u": "t_id", "t_new": "id", "t_old": "id"}, broadcast="kind, sort"))
+def migrations(session):
+    one = session()
+    one.rejected("ALTER TABLE t ADD k INT AUTO_INCREMENT UNIQUE", "number the stored rows")
+    one.rejected("ALTER TABLE u MODIFY t_id CHAR(9)", "other shards")
+    one.succeeds("""
+        ALTER TABLE u MODIFY t_id BIGINT NOT NULL, MODIFY id INT AUTO_INCREMENT
+        INSERT INTO kind VALUES (1, 'a', NULL), (2, 'b', NULL)
+        ANALYZE TABLE t, kind, s
+        OPTIMIZE TABLE u
+        CHECKSUM TABLE u, kind, s, missing
+        ALTER TABLE kind ADD changed DATETIME(6) DEFAULT NOW(6)
+        RENAME TABLE kind TO sort
+        CREATE TABLE kind LIKE sort
+        CREATE TABLE t_new LIKE t
+        CREATE TABLE plain (LIKE shop.t)
+        INSERT INTO t_new (id) VALUES (1), (2), (3), (4)
+        RENAME TABLE t TO t_old, t_new TO t
+        ALTER TABLE t_old RENAME TO t_new
+        RENAME TABLE plain TO renamed
+        SELECT * FROM t JOIN t_new USING (id)
+        SHOW TABLES
+    """)
+    assert_equal_copies("sort")
+
+    # An ALTER that is completed later uses the time of its first attempt.
+    alter = "ALTER TABLE sort ADD seen DATETIME(6) DEFAULT NOW(6), ADD UNIQUE (name)"
+    run(one.sides[0], "INSERT INTO shop_1.sort (id, name) VALUES (3, 'a')")
+    assert "1 of 2 shards" in one.responses(alter)[1]["text"]
+    run(one.sides[0], "DELETE FROM shop_1.sort WHERE id = 3")
+    run(one.sides[1], alter)
+    assert_equal_copies("sort")
+
+
+BULK_CHANGES = """
+UPDATE u SET amount = amount + 1
+UPDATE u SET u.amount = 0 WHERE id > 3 ORDER BY u.amount DESC, id LIMIT 7
+UPDATE u SET amount = 0 ORDER BY amount, id LIMIT 9
+UPDATE u SET amount = 0 WHERE id > 99 LIMIT 9
+DELETE FROM t WHERE d < NOW() + INTERVAL 9 YEAR ORDER BY v DESC, id LIMIT 3
+UPDATE t SET n = (SELECT MAX(t_id) FROM u) WHERE id IN (SELECT id FROM u WHERE amount > 6)
+UPDATE u SET amount = (SELECT AVG(n) FROM t) WHERE EXISTS (SELECT 1 FROM t WHERE n = 2) AND id < 5
+DELETE FROM u WHERE id NOT IN (SELECT n FROM t)
+DELETE FROM u WHERE id IN (SELECT n FROM t WHERE id > 99)
+DELETE FROM u WHERE id IN (SELECT n FROM t) ORDER BY id DESC LIMIT 2
+DELETE FROM u WHERE id IN (SELECT id FROM (SELECT id FROM u ORDER BY amount, id LIMIT 3) oldest)
+DELETE FROM u WHERE id NOT IN (SELECT * FROM (SELECT MIN(id) FROM u GROUP BY amount) kept)
+INSERT INTO u VALUES (200, (SELECT MAX(id) FROM t), (SELECT COUNT(*) FROM t))
+INSERT INTO kind VALUES (1, 'A', SYSDATE(6)), (2, 'é', sysdate()), (3, 'x', NULL), (4, 'x', NULL)
+UPDATE kind SET name = (SELECT l FROM t WHERE id = 1) WHERE id = 3
+DELETE FROM kind WHERE name IN (SELECT v FROM t) LIMIT 2
+DELETE FROM u LIMIT 1000
+DELETE FROM t
+"""
+
+
+@scenario()
+def bulk_changes(session):
+    one = session()
+    for start, end in [("BEGIN", "ROLLBACK"), ("DO 0", "DO 0")]:
+        one.same(start)
+        one.script("UPDATE u SET id = NULL ORDER BY id LIMIT 9\nUPDATE t SET n = (SELECT t_id FROM u)")
+        for sql in filter(None, BULK_CHANGES.splitlines()):
+            one.succeeds(f"{sql}\nSELECT id, n FROM t\nSELECT * FROM u\nSELECT id, name FROM kind")
+            assert_equal_copies("kind")
+        one.same(end)
+
+
+@scenario()
+def the_subquery_of_a_write_locks_current_rows(session):
+    one, other = session(), session()
+    one.succeeds("BEGIN\nSELECT * FROM t")
+    other.same("UPDATE t SET n = 30 WHERE id = 1")
+    one.same("DELETE FROM u WHERE id IN (SELECT n FROM (SELECT n FROM t WHERE n > 9) large)")
+    other.same("SELECT id FROM t WHERE id = 1 FOR UPDATE NOWAIT")
+    one.succeeds("DELETE FROM u LIMIT 15\nCOMMIT\nSELECT COUNT(*) FROM u")
+
+
+SPECIAL_KEYS = """
+rules:
+- !SHARDING
+  tables:
+    visit:
+      actualDataNodes: ds_0.visit_${0..1}
+      tableStrategy: {standard: {shardingColumn: made, shardingAlgorithmName: period}}
+    coupon:
+      actualDataNodes: ds_${0..1}.coupon
+      databaseStrategy: {standard: {shardingColumn: code, shardingAlgorithmName: hash}}
+      exactShardingKey: true
+  shardingAlgorithms:
+    hash: {type: HASH_MOD, props: {sharding-count: 2}}
+    period:
+      type: AUTO_INTERVAL
+      props: {datetime-lower: '2020-01-01 00:00:00', datetime-upper: '2080-01-01 00:00:00', sharding-seconds: 2000000000}
+"""
+
+
+@scenario(data_sources() + SPECIAL_KEYS)
+def time_and_string_keys(session):
+    one, other = session(), session()
+    one.succeeds("""
+        CREATE TABLE visit (id INT, made DATETIME(6), seen DATETIME(6) DEFAULT NOW(6))
+        CREATE TABLE coupon (code VARCHAR(9) PRIMARY KEY, n INT)
+        INSERT INTO coupon VALUES ('a', 1)
+        BEGIN
+        INSERT INTO visit (id, made) VALUES (1, NOW(6)), (2, NOW() - INTERVAL 40 YEAR), (3, NOW(6)), (4, CURRENT_DATE)
+        INSERT INTO visit SET made = SYSDATE() - INTERVAL 1 DAY, id = 5
+        SELECT id, made = seen, seen < NOW(6) FROM visit
+        SELECT id FROM visit WHERE made < '2019-01-01'
+        UPDATE coupon SET n = 2 WHERE code = 'a' LIMIT 1
+    """)
+    other.succeeds("SET innodb_lock_wait_timeout = 1\nINSERT INTO coupon VALUES ('b', 1)")
+    one.same("SELECT * FROM coupon a JOIN coupon b USING (code) FOR UPDATE")
+
+
+# A time zone whose clocks go back by one hour at the Unix time 1800000000.
+TIME_ZONE = [
+    "time_zone VALUES (9000, 'N')",
+    "time_zone_name VALUES ('Test/Autumn', 9000)",
+    "time_zone_transition_type VALUES (9000, 0, 3600, 0, 'W'), (9000, 1, 7200, 1, 'S')",
+    "time_zone_transition VALUES (9000, 1790000000, 1), (9000, 1800000000, 0)",
+]
+
+
+@scenario()
+def copies_keep_their_values(session):
+    one = session()
+    for rows in TIME_ZONE:
+        run(one.sides[0], f"REPLACE INTO mysql.{rows}")
+    one.succeeds("""
+        ALTER TABLE t ADD ts TIMESTAMP(3) NULL, ADD mood ENUM('😀', 'sad'), ADD hidden INT INVISIBLE, ADD words TEXT
+        CREATE FULLTEXT INDEX by_words ON t (words)
+        CREATE VIEW thirds AS SELECT id, v / 3 AS third FROM s
+        INSERT INTO s VALUES (1, 1, 1), (2, 2, 2)
+        SET time_zone = '+00:00', sql_mode = 'ALLOW_INVALID_DATES'
+        UPDATE t SET ts = FROM_UNIXTIME(1799996400.125 + id * 290), mood = id % 2 + 1, words = ELT(n, 'apple pie', 'pear', 'apple')
+        UPDATE t SET j = JSON_OBJECT('n', 1.50, 'é"', JSON_ARRAY(1e0, NULL, TRUE, '1.50', JSON_OBJECT())) WHERE id = 1
+        UPDATE t SET ts = 0, e = 'invalid', d = '2026-02-31' WHERE id = 2
+        UPDATE t SET ts = NULL, e = NULL, d = 0 WHERE id = 3
+        ALTER TABLE u ADD due DATE DEFAULT '2026-02-31'
+        SET time_zone = 'Test/Autumn', sql_mode = DEFAULT
+        SELECT id, due FROM u
+        SELECT t.id, u.id FROM t JOIN u ON u.due = t.d
+        ALTER TABLE u DROP due
+        SELECT id, ts FROM t ORDER BY ts
+        SELECT COUNT(DISTINCT ts), MIN(ts) FROM t WHERE id > 20
+        SELECT ts, COUNT(*) FROM t GROUP BY ts
+        SELECT t.id, ts, UNIX_TIMESTAMP(ts) FROM t JOIN u ON u.id = t.id
+        SELECT t.id FROM t JOIN u ON u.id = t.id WHERE ts > '2027-01-15 08:30:00'
+        SELECT UNIX_TIMESTAMP(ts) FROM (SELECT ts FROM t ORDER BY id DESC LIMIT 20) latest
+        SELECT t.id, e, e + 0, hidden, d FROM t JOIN u ON u.id = t.id
+        SELECT t.*, mood + 0 FROM t JOIN u ON u.id = t.id
+        SELECT j FROM t JOIN u ON u.id = t.id WHERE JSON_UNQUOTE(JSON_EXTRACT(j, '$.n')) = '1.50'
+        SELECT u.id, third * 3000 FROM u JOIN shop.thirds ON thirds.id = u.id
+        SELECT id FROM t WHERE f IN (SELECT amount FROM u) OR v IN (SELECT t_id FROM u)
+        SELECT id FROM t WHERE MATCH (words) AGAINST ('apple')
+        SELECT t.id, u.* FROM t JOIN u ON u.id = t.n WHERE MATCH (t.words) AGAINST ('+apple -pie' IN BOOLEAN MODE)
+        SELECT u.id, t.* FROM u LEFT JOIN t ON u.id = t.id WHERE MATCH (words) AGAINST ('pear') OR u.id > 38
+        SELECT t.id, SUM(u.amount) OVER w FROM t JOIN u ON u.id = t.n WINDOW w AS (PARTITION BY t.n ORDER BY t.id)
+    """, ignored=("text", "affected"))
+    one.rejected("SELECT id FROM t ORDER BY MATCH (words) AGAINST ('apple')", "relevance")
+
+    # MariaDB ignores the order of a derived table.
+    if not is_mariadb():
+        for rest in ["LIMIT 3", "LIMIT 5, 3", "WHERE amount > 2 LIMIT 3", ""]:
+            sql = f"SELECT * FROM (SELECT * FROM u ORDER BY amount DESC, id) sorted {rest}"
+            assert run(one.sides[0], sql) == run(one.sides[1], sql), sql
+
+
+LIST_PAGES = """
+SELECT u.*, t.v FROM u LEFT JOIN t ON t.id = u.id ORDER BY id LIMIT 10
+SELECT u.id, t.v FROM u LEFT JOIN t ON t.id = u.id WHERE 1 = 1 AND amount > 1 ORDER BY amount DESC, 1 LIMIT 500, 10
+SELECT a.id, b.id FROM t a LEFT JOIN t b ON b.n = a.id ORDER BY a.id, b.id LIMIT 3, 10
+SELECT id, (SELECT COUNT(*) FROM u WHERE u.id = t.n) FROM t ORDER BY id DESC LIMIT 10
+SELECT t.id, u.amount FROM t JOIN u ON u.id = t.n WHERE t.d > NOW() + INTERVAL 50 YEAR
+SELECT t.id, u.amount FROM t JOIN u ON u.id = t.n WHERE TIMESTAMPDIFF(YEAR, CURDATE(), d) > 50
+SELECT * FROM (SELECT t.id AS k, u.amount FROM t JOIN u ON u.id = t.n WHERE v IS NULL OR n > 1) x WHERE k BETWEEN 200 AND 209
+SELECT * FROM (SELECT * FROM (SELECT t.*, amount FROM t LEFT JOIN u ON u.id = t.n) x) y WHERE y.n = 300
+SELECT x.id, amount FROM (SELECT * FROM t) x JOIN u ON u.id = x.n WHERE x.id = 300
+SELECT x.id, amount FROM (SELECT id, n FROM t) x JOIN u ON u.id = x.n WHERE x.id = 300
+SELECT * FROM (SELECT t.*, amount FROM t LEFT JOIN u ON u.id = t.n) x ORDER BY id DESC LIMIT 10
+SELECT * FROM (SELECT n, COUNT(*) k FROM t GROUP BY n) x JOIN u ON u.id = x.n WHERE x.n < 4 AND k > 1
+WITH x AS (SELECT t.id, amount FROM t JOIN u ON u.id = t.n) SELECT * FROM x WHERE id IN (1, 2, 300)
+SELECT * FROM t JOIN u USING (id) WHERE t.n = 2
+SELECT * FROM t LEFT JOIN u USING (id) WHERE id = 300
+"""
+
+
+def copied_rows():
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with opener.open(f"http://127.0.0.1:{options.listen + 1}/metrics") as response:
+        return int(re.search(rb"^diwan_db_federated_rows_total (\d+)", response.read(), re.MULTILINE)[1])
+
+
+@scenario()
+def list_pages_copy_few_rows(session):
+    one = session()
+    one.same("INSERT INTO t (id, n) VALUES " + ", ".join(f"({i}, {1099 - i})" for i in range(100, 1000)))
+    one.same("INSERT INTO u VALUES " + ", ".join(f"({i}, {i * 7}, {i % 9})" for i in range(100, 1000)))
+    one.same("UPDATE t SET d = '2999-01-01' WHERE id > 990")
+
+    for sql in filter(None, LIST_PAGES.splitlines()):
+        before = copied_rows()
+        one.same(sql)
+        copied = copied_rows() - before
+        if not 0 < copied <= 10 * len(run(one.sides[0], sql)):
+            one.wrong.append(f"{sql}: copied {copied} rows")
+
+
+@scenario()
+def random_list_pages(session):
+    """Combines the shapes to which limits and conditions may be applied early with those to which they may not."""
+    one, pick = session(), random.Random(options.seed).choice
+    for _ in range(150):
+        left = pick(["t a", "t a", "(SELECT * FROM t) a", "(SELECT id, n FROM t WHERE n > 1 OR id < 4) a"])
+        right = pick(["t b", "(SELECT id, t_id n FROM u) b", "(SELECT MIN(id) id, n FROM t GROUP BY n) b"])
+        join = pick(["JOIN", "LEFT JOIN", "LEFT JOIN", "RIGHT JOIN"])
+        on = pick(["ON b.id = a.n", "ON b.n = a.id", "ON b.id = a.n AND a.id > 9", "USING (n)"])
+        condition = pick(["TRUE", "a.n > 1", "a.n IS NULL", "b.n IS NULL", "b.id > 2", "n = 2" if "USING" in on else "a.id < 9"])
+        sql = f"SELECT a.id x, b.id y, a.n z FROM {left} {join} {right} {on} WHERE {condition}"
+        sql = pick([sql, f"SELECT * FROM ({sql}) page WHERE " + pick(["TRUE", "y IS NULL", "x > 5 AND z < 4", "x > y"])])
+        one.succeeds(f"{sql} ORDER BY {pick(['x, y', 'z DESC, x, y', 'y, x', '1 DESC, 2'])} LIMIT {pick([0, 3, 7])}, 5")
+
+
 STATEMENTS = [
     "INSERT INTO s (uid) VALUES ({n}) ON DUPLICATE KEY UPDATE v = {k}",
     "INSERT IGNORE INTO s (uid, v) VALUES ({n}, {k})",
@@ -411,6 +694,9 @@ STATEMENTS = [
     "SELECT @x, @y, @@time_zone, @@sql_mode, @@character_set_results FROM t WHERE id = {k} + 1",
     "SET sql_select_limit = {k} + 1",
     "SET sql_select_limit = DEFAULT",
+    "SET NAMES utf8mb4 COLLATE utf8mb4_unicode_ci",
+    "SET NAMES utf8mb4",
+    "SELECT v, @@collation_connection FROM t WHERE id < {n} ORDER BY id",
     "SET time_zone = '+0{k}:00'",
     "SET sql_mode = ELT({k} + 1, '', 'ANSI_QUOTES', 'NO_BACKSLASH_ESCAPES', 'STRICT_ALL_TABLES', 'NO_AUTO_VALUE_ON_ZERO')",
     "SELECT t.id, s.v FROM t JOIN s ON s.uid = t.n ORDER BY 1",
@@ -452,6 +738,14 @@ main(
         stored_programs,
         definitions,
         a_failed_alter_can_be_completed,
+        functions_and_locks,
+        migrations,
+        bulk_changes,
+        the_subquery_of_a_write_locks_current_rows,
+        time_and_string_keys,
+        copies_keep_their_values,
+        list_pages_copy_few_rows,
+        random_list_pages,
         concurrent_sessions,
         concurrent_sessions_on_one_database,
     ]

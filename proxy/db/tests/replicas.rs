@@ -61,6 +61,21 @@ fn replicas_answer_reads_and_nothing_else() {
     );
     client.ok("COMMIT");
 
+    // Named locks and stored functions use the primary.
+    let mut other = running.client();
+    assert_eq!(
+        other.text("SELECT GET_LOCK('job', 0), @@port"),
+        format!("1 {here}")
+    );
+    assert_eq!(client.text("SELECT IS_FREE_LOCK('job')"), "0");
+    assert_eq!(other.text("SELECT RELEASE_LOCK('job')"), "1");
+    client.ok("CREATE FUNCTION rename_item() RETURNS INT DETERMINISTIC BEGIN UPDATE item SET name = 'c'; RETURN @@port; END");
+    client.ok("BEGIN");
+    assert_eq!(client.text("SELECT rename_item()"), here);
+    assert_eq!(client.text("SELECT name FROM item"), "c");
+    client.ok("ROLLBACK");
+    assert_eq!(client.text("SELECT name FROM item FOR UPDATE"), "b");
+
     // With two round-robin replicas, a transaction keeps using the same one.
     let two = |text| change(text).replace("[ds_1]", "[ds_1, ds_2]");
     let addresses = [primary.address(), replica.address(), primary.address()];

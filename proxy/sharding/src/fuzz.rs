@@ -89,6 +89,7 @@ pub fn fuzz_all(data: &[u8]) {
             .map(|template| template.plan(planner, &parameters, &context));
         let _ = planner.subqueries(sql, &parameters, &context);
         let _ = planner.federate(sql, &parameters, &context, true);
+        let _ = planner.write_step(sql, &parameters, &context);
         let _ = planner.names().definition(sql);
         planner.names().write_column(sql, &mut Vec::new());
         if let Ok(plan) = planner.plan(sql, &parameters, &context)
@@ -103,6 +104,8 @@ pub fn fuzz_all(data: &[u8]) {
     if let Some(planner) = std::str::from_utf8(sql).ok().and_then(planner) {
         let _ = planner.plan(b"SELECT * FROM t_a WHERE id = 1", &[], &context);
     }
+    let _ = crate::json_expression(sql);
+    Schema::default().add_name("ds_0", &[None, Some(b"f"), Some(b"2"), None, Some(sql)]);
     let _ = Column::read(sql).map(|column| column.write());
     Column::negotiate_extended(&mut sql.to_vec(), 0, mode & 8 != 0);
 }

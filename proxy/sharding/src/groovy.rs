@@ -13,6 +13,8 @@ pub(crate) use parse::Expression;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Template {
     pieces: Vec<Piece>,
+    /// Whether an expression calls `hashCode`.
+    pub is_hashed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -53,7 +55,10 @@ impl Template {
         if !rest.is_empty() {
             pieces.push(Piece::Text(rest.to_owned()));
         }
-        Ok(Self { pieces })
+        Ok(Self {
+            pieces,
+            is_hashed: text.contains("hashCode"),
+        })
     }
 
     /// Evaluates the template with the given variables.

@@ -16,7 +16,7 @@ pub(crate) struct Hint<'a> {
     pub source: Option<usize>,
     /// Whether SKIP_SQL_REWRITE disables rewriting.
     pub as_written: bool,
-    /// Whether DISABLE_AUDIT_NAMES allows an UPDATE or DELETE of all rows.
+    /// Whether DISABLE_AUDIT_NAMES exempts the statement from the auditors.
     pub allows_all: bool,
     /// Whether WRITE_ROUTE_ONLY routes the statement to the primary.
     pub to_primary: bool,

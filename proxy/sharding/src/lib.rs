@@ -41,7 +41,8 @@ pub use logical_names::LogicalNames;
 pub use merge::{Column, Format, Merger, RowMerge, Step, write_row};
 pub use plan::*;
 pub use planner::{
-    Federation, Fragment, FragmentRows, JoinKeys, Keys, Planner, Qualifier, Subquery, Worker,
+    Federation, Fragment, FragmentRows, JoinKeys, Keys, LimitedWrite, Planner, Qualifier, Subquery,
+    Worker, WriteStep, json_expression,
 };
 pub use privileges::Denial;
 pub use protection::{Backfill, Protected, ResultRules, ValueError, ValueRule};

@@ -36,6 +36,8 @@ pub struct Context {
     pub has_unusual_arithmetic: bool,
     /// Value of `sql_select_limit`, or `None` for no limit. It is never set on a server.
     pub select_limit: Option<u64>,
+    /// Whether a query supplies values to a write, so that it must read current rows and lock them.
+    pub locks_reads: bool,
     /// Value of FOUND_ROWS(), or `None` if it is unknown.
     pub found_rows: Option<u64>,
     /// Value of ROW_COUNT().
@@ -134,7 +136,7 @@ pub enum FoundRows {
     OnServer,
 }
 
-/// Locking reads that must return no row for a statement to be correct.
+/// Reads that must return no row for a statement to be correct.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Guard {
     /// The queries to run.
@@ -282,7 +284,7 @@ pub struct Assignment {
     pub target: Target,
     /// SQL text of the value, unquoted if it is a single string literal.
     pub value: Vec<u8>,
-    /// Whether the value contains a subquery.
+    /// Whether the value must be routed: it has a subquery, a lock function or a stored function.
     pub has_query: bool,
     /// SQL text of the whole assignment, which can be appended to `SET` for a server.
     pub sql: Vec<u8>,

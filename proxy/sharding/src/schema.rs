@@ -1,23 +1,34 @@
 //! Table metadata read from the database servers.
 
+mod functions;
+
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+
+use crate::Rules;
+pub(crate) use functions::{FunctionEffect, LOCK_FUNCTIONS, StoredFunction};
 
 /// Query for table metadata. Run it on every data source with the text protocol and pass the rows
 /// to [`Schema::add`], at startup and after each [`crate::Plan::changes_schema`].
 pub const SCHEMA_QUERY: &str = "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, COLLATION_NAME, IS_NULLABLE, \
      COLUMN_KEY, EXTRA, COLUMN_DEFAULT FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE() ORDER BY TABLE_NAME, ORDINAL_POSITION";
 
-/// Query for the names of indexes, constraints and stored programs. Pass its rows to
-/// [`Schema::add_name`], after those of [`SCHEMA_QUERY`].
+/// Query for the names of indexes, constraints and stored programs, and for the views that divide.
+/// Pass its rows to [`Schema::add_name`], after those of [`SCHEMA_QUERY`].
+///
+/// The third column is 1 for a CHECK constraint, 2 for a function and 3 for a view. The last two are
+/// the declared data access and the body of a function.
 pub const NAMES_QUERY: &str = "\
-    SELECT CAST(TABLE_NAME AS BINARY), CAST(INDEX_NAME AS BINARY), FALSE \
+    SELECT DISTINCT CAST(TABLE_NAME AS BINARY), CAST(INDEX_NAME AS BINARY), 0, NULL, NULL \
     FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = DATABASE() \
-    UNION SELECT CAST(TABLE_NAME AS BINARY), CAST(CONSTRAINT_NAME AS BINARY), CONSTRAINT_TYPE = 'CHECK' \
+    UNION ALL SELECT CAST(TABLE_NAME AS BINARY), CAST(CONSTRAINT_NAME AS BINARY), CONSTRAINT_TYPE = 'CHECK', NULL, NULL \
     FROM information_schema.TABLE_CONSTRAINTS WHERE TABLE_SCHEMA = DATABASE() \
-    UNION SELECT NULL, CAST(ROUTINE_NAME AS BINARY), FALSE \
+    UNION ALL SELECT NULL, CAST(ROUTINE_NAME AS BINARY), IF(ROUTINE_TYPE = 'FUNCTION', 2, 0), \
+    CAST(SQL_DATA_ACCESS AS BINARY), CAST(IF(ROUTINE_TYPE = 'FUNCTION', ROUTINE_DEFINITION, NULL) AS BINARY) \
     FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = DATABASE() \
-    UNION SELECT NULL, CAST(TRIGGER_NAME AS BINARY), FALSE \
+    UNION ALL SELECT CAST(TABLE_NAME AS BINARY), CAST(TABLE_NAME AS BINARY), 3, NULL, NULL \
+    FROM information_schema.VIEWS WHERE TABLE_SCHEMA = DATABASE() AND VIEW_DEFINITION LIKE '% / %' \
+    UNION ALL SELECT NULL, CAST(TRIGGER_NAME AS BINARY), 0, NULL, NULL \
     FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = DATABASE() ORDER BY 1, 2, 3";
 
 /// Functions that return a different value on each server, even at the same timestamp.
@@ -30,6 +41,8 @@ pub struct Schema {
     sources: HashMap<Arc<str>, HashMap<String, Table>>,
     /// The data source of each procedure, function and trigger, by its lower-case name.
     programs: HashMap<String, Arc<str>>,
+    /// The stored functions, by their lower-case names.
+    functions: HashMap<String, StoredFunction>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,6 +50,23 @@ pub(crate) struct Table {
     pub columns: Vec<Column>,
     /// Lower-case names of the indexes and constraints.
     pub names: HashSet<String>,
+    /// Whether this is a view with a division, whose values have more digits than their type shows.
+    pub has_quotients: bool,
+}
+
+impl Table {
+    pub(crate) fn column(&self, name: &str) -> Option<&Column> {
+        self.columns
+            .iter()
+            .find(|column| column.name.eq_ignore_ascii_case(name))
+    }
+
+    pub(crate) fn primary_key(&self) -> Vec<&Column> {
+        self.columns
+            .iter()
+            .filter(|column| column.is_in_primary_key)
+            .collect()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,11 +78,18 @@ pub(crate) struct Column {
     /// The collation's name. Empty for columns that hold no text.
     pub collation: String,
     pub is_nullable: bool,
+    pub is_in_primary_key: bool,
     /// Whether the default value differs on each server, as `UUID()` does.
     pub has_random_default: bool,
     pub is_auto_increment: bool,
     /// Whether the column is omitted from `SELECT *` and from an INSERT without a column list.
     pub is_invisible: bool,
+}
+
+impl Column {
+    pub(crate) fn is_timestamp(&self) -> bool {
+        self.sql_type.starts_with("timestamp")
+    }
 }
 
 /// Type class of a column, which determines how its values are compared.
@@ -66,7 +103,8 @@ pub(crate) enum Class {
     Decimal(u32),
     Double,
     Text {
-        /// Whether the collation compares bytes, apart from trailing spaces.
+        /// Whether equal values have the same bytes, apart from trailing spaces. Either the collation
+        /// ensures that, or a rule promises it.
         is_exact: bool,
         /// Whether trailing spaces are significant (NO PAD).
         is_unpadded: bool,
@@ -87,7 +125,7 @@ pub(crate) enum Class {
 }
 
 impl Class {
-    fn of(kind: &str, collation: Option<&str>) -> Self {
+    pub(crate) fn of(kind: &str, collation: Option<&str>) -> Self {
         let kind = kind.to_ascii_lowercase();
         let name = kind.split(['(', ' ']).next().unwrap_or_default();
         let is_unsigned = kind.contains("unsigned");
@@ -167,6 +205,7 @@ impl Schema {
             sql_type: text(2),
             collation,
             is_nullable: text(4) != "NO",
+            is_in_primary_key: text(5) == "PRI",
             has_random_default: RANDOM_FUNCTIONS.iter().any(is_called),
             is_auto_increment: extra.contains("auto_increment"),
             is_invisible: extra.contains("invisible"),
@@ -181,6 +220,14 @@ impl Schema {
         let text = |at: usize| Some(String::from_utf8_lossy(row.get(at).copied()??).to_lowercase());
         let Some(name) = text(1) else { return };
         let Some(table) = text(0) else {
+            if text(2).as_deref() == Some("2") {
+                let function = self.functions.entry(name.clone()).or_default();
+                function.add(
+                    source,
+                    &text(3).unwrap_or_default(),
+                    row.get(4).copied().flatten(),
+                );
+            }
             self.programs.entry(name).or_insert_with(|| source.into());
             return;
         };
@@ -188,6 +235,11 @@ impl Schema {
         let Some(table) = tables.and_then(|tables| tables.get_mut(&table)) else {
             return;
         };
+        if text(2).as_deref() == Some("3") {
+            table.has_quotients = true;
+            return;
+        }
+
         // MariaDB stores JSON as LONGTEXT, with a CHECK constraint that has the column's name.
         for column in &mut table.columns {
             if text(2).as_deref() == Some("1")
@@ -199,6 +251,28 @@ impl Schema {
             }
         }
         table.names.insert(name);
+    }
+
+    /// Marks the string shard keys of the tables that have `exactShardingKey`.
+    pub(crate) fn with_exact_keys(mut self, rules: &Rules) -> Self {
+        for rule in rules
+            .tables
+            .iter()
+            .filter(|rule| rule.has_exact_key == Some(true))
+        {
+            let keys = rule.key_columns();
+            for node in &rule.nodes {
+                let tables = self.sources.get_mut(&rules.sources[node.source]);
+                let table = tables.and_then(|tables| tables.get_mut(&node.table.to_lowercase()));
+
+                for column in table.into_iter().flat_map(|table| &mut table.columns) {
+                    if let Class::Text { is_exact, .. } = &mut column.class {
+                        *is_exact |= keys.contains(&&*column.name.to_lowercase());
+                    }
+                }
+            }
+        }
+        self
     }
 
     /// Returns the data source that has a procedure, function or trigger.

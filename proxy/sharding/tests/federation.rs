@@ -23,7 +23,13 @@ fn steps(sql: &str) -> Vec<String> {
             FragmentRows::Table {
                 query,
                 keys: Some(keys),
+                ..
             } => format!("{} <- {}", text(&query.sql), keys.column),
+            FragmentRows::Table {
+                query,
+                page: Some(page),
+                ..
+            } => format!("{} {}", text(&query.sql), text(page)),
             FragmentRows::Table { query, .. } | FragmentRows::Subquery(query) => text(&query.sql),
             FragmentRows::Catalog(_) => fragment.origin.clone(),
         });

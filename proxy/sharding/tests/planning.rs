@@ -410,8 +410,8 @@ fn rows_are_inserted_where_they_belong_with_keys_of_their_own() {
     assert_eq!(
         parts(&rows),
         [
-            "ds_1: INSERT INTO account VALUES (1, 'a', 0), (4, 'c', 0)",
-            "ds_2: INSERT INTO account VALUES (2, 'b', 0)"
+            "ds_1: INSERT INTO account (`id`, `owner`, `balance`) VALUES (1, 'a', 0), (4, 'c', 0)",
+            "ds_2: INSERT INTO account (`id`, `owner`, `balance`) VALUES (2, 'b', 0)"
         ]
     );
     assert_eq!(rows.access, Access::Write);
@@ -444,7 +444,9 @@ fn rows_are_inserted_where_they_belong_with_keys_of_their_own() {
     let key = asked.generated_key.unwrap();
     assert_eq!(
         parts(&asked),
-        [format!("ds_1: INSERT INTO entry VALUES ({key}, 1, 5)")]
+        [format!(
+            "ds_1: INSERT INTO entry (`id`, `account_id`, `amount`) VALUES ({key}, 1, 5)"
+        )]
     );
     for (sql, reason) in [
         (
@@ -486,7 +488,7 @@ fn rows_are_inserted_where_they_belong_with_keys_of_their_own() {
 }
 
 #[test]
-fn changes_of_many_rows_are_meant() {
+fn changes_reach_all_shards_that_may_match() {
     let planner = bank();
     let count = |sql: &str| parts(&plan(&planner, sql, &[]).unwrap()).len();
     assert_eq!(
@@ -504,16 +506,8 @@ fn changes_of_many_rows_are_meant() {
         saved.guard.unwrap().parts[0].sql,
         b"SELECT 1 FROM account WHERE (id = 1) AND NOT (id <=> (5)) LIMIT 1 FOR UPDATE"
     );
-    assert_eq!(
-        count("/* SHARDINGSPHERE_HINT: DISABLE_AUDIT_NAMES=all */ DELETE FROM account"),
-        3
-    );
+    assert_eq!(count("DELETE FROM account"), 3);
     for (sql, reason) in [
-        ("DELETE FROM account", "without a condition"),
-        (
-            "UPDATE account SET balance = 0 WHERE 1 = 1",
-            "without a condition",
-        ),
         ("DELETE FROM account wher id = 1", "near 'id = 1'"),
         ("DELETE FROM account WHERE owner = 'a' LIMIT 1", "LIMIT"),
         (
@@ -614,7 +608,7 @@ fn definitions_reach_every_part() {
         ]
     );
     for sql in [
-        "CREATE TABLE x LIKE account",
+        "CREATE TABLE x SELECT * FROM account",
         "ALTER TABLE account RENAME TO b",
         "CREATE VIEW v AS SELECT * FROM account",
     ] {

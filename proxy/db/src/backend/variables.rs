@@ -108,6 +108,19 @@ impl Variables {
         changed
     }
 
+    /// Returns a copy in which a system variable has its default value.
+    pub(crate) fn without(&self, name: &str) -> Self {
+        let mut changed = self.clone();
+        changed.system.remove(name.as_bytes());
+        changed
+    }
+
+    /// Returns whether `timestamp` is set, which stops the clock.
+    pub(crate) fn has_fixed_time(&self) -> bool {
+        self.system("timestamp")
+            .is_some_and(|value| value != b"DEFAULT")
+    }
+
     /// Returns the quoted names of the user variables.
     pub(crate) fn user_names(&self) -> impl Iterator<Item = &Vec<u8>> {
         self.user.keys()
@@ -123,6 +136,11 @@ impl Variables {
     /// The outer `None` means that `other` has additional variables, so the connection must be
     /// reset first.
     pub(crate) fn beyond(&self, other: &Self) -> Option<Option<Vec<u8>>> {
+        // The clock is often stopped for one statement, also where a transaction prevents a reset.
+        if other.system("timestamp").is_some() && self.system("timestamp").is_none() {
+            return self.with("timestamp", "DEFAULT").beyond(other);
+        }
+
         let is_known = |own: &BTreeMap<_, _>, other: &BTreeMap<Vec<u8>, _>| {
             other.keys().all(|name| own.contains_key(name))
         };

@@ -67,7 +67,11 @@ impl Session {
             && let Some(row) = bulk.row().map_err(wrong_arguments)?
         {
             let stored = self.protect(sql, &row)?;
-            let plan = self.plan(&stored.sql, &stored.parameters)?;
+            // A write that needs a read first may reach any data source.
+            let Ok(plan) = self.plan(&stored.sql, &stored.parameters) else {
+                sources.extend(self.database.primaries.iter().copied());
+                break;
+            };
             let (Access::Write, Action::Run { parts, .. }) = (plan.access, plan.action) else {
                 let text = "This command is not supported in the prepared statement protocol yet";
                 return Err(ServerError::new(1295, b"HY000", text).into());
@@ -86,9 +90,9 @@ impl Session {
         let mut first_key = None;
         while let Some(row) = bulk.row().map_err(wrong_arguments)? {
             let stored = self.protect(sql, &row)?;
-            let plan = self.plan(&stored.sql, &stored.parameters)?;
+            let plan = self.plan(&stored.sql, &stored.parameters);
             let outcome = self
-                .run_plan(plan, &stored.sql, Some(&stored.parameters))
+                .run_or_federate(plan, &stored.sql, Some(&stored.parameters))
                 .await;
             let (_, done) = self.hide_values(&stored, outcome)?;
             total = Some(sum(total.into_iter().chain([done]), &Merge::Sum));

@@ -6,13 +6,18 @@
 //! with a fingerprint of each shard's definition, and drops it when all shards have succeeded. If
 //! the same statement finds that record, it skips the shards whose definition has changed since.
 //! The record therefore also works after a crash, and through another proxy.
+//!
+//! The copies of a broadcast table must give a new column the same `NOW()`, so the record also has
+//! the time of the first attempt, as part -1.
 
 use diwan_mysql::{Done, Parameter, ServerError};
 use diwan_sharding::{DDL_RECORD_PREFIX, LogicalNames, Merge, Part};
 use ring::digest::{SHA256, digest};
 
 use super::merge::Lane;
-use super::write::{Outcomes, responses, run_lanes, sum};
+use super::write::{
+    Outcomes, responses, restart_clocks, run_lanes, server_time_us, stop_clocks, sum,
+};
 use super::{CommandError, Session};
 use crate::backend::{Backend, BackendError};
 
@@ -91,7 +96,7 @@ fn are_equal(fingerprints: &[String]) -> bool {
 impl Record<'_> {
     async fn read(&self, backend: &mut Backend) -> Result<Vec<Progress>, BackendError> {
         let sql = format!(
-            "SELECT fingerprint, failed FROM {} ORDER BY part",
+            "SELECT fingerprint, failed FROM {} WHERE part >= 0 ORDER BY part",
             self.table
         );
         let progress = |row: Vec<Option<Vec<u8>>>| match &row[..] {
@@ -132,6 +137,26 @@ impl Record<'_> {
         if_possible(backend.control(&all).await)
     }
 
+    /// Returns the time of the first attempt in microseconds, and records it if this is that attempt.
+    async fn start_time_us(
+        &self,
+        backend: &mut Backend,
+        is_resumed: bool,
+    ) -> Result<u64, BackendError> {
+        let read = format!("SELECT fingerprint FROM {} WHERE part = -1", self.table);
+        if is_resumed && let Some(time) = if_possible(backend.number(read.as_bytes()).await)? {
+            return Ok(time);
+        }
+
+        let time = server_time_us(backend).await?;
+        let write = format!(
+            "REPLACE INTO {} VALUES (-1, '{time}', FALSE, NULL)",
+            self.table
+        );
+        if_possible(backend.control(&[write]).await)?;
+        Ok(time)
+    }
+
     async fn remove(&self, backend: &mut Backend) -> Result<(), BackendError> {
         if_possible(
             backend
@@ -166,6 +191,9 @@ impl Session {
             sql,
         };
         let (mut lanes, names) = (self.lanes(sources).await?, self.client.names.clone());
+        let shares_time = !is_sharded
+            && !self.variables.has_fixed_time()
+            && self.database.planner.reads_clock(sql, &self.context);
         let outcome = async {
             let current = fingerprints(&mut lanes, sources, tables, &names).await?;
             let mut progress = record.read(&mut lanes[0].held.backend).await?;
@@ -188,6 +216,13 @@ impl Session {
             lanes
                 .iter_mut()
                 .for_each(|lane| lane.parts.retain(|part| !done[*part]));
+            if shares_time {
+                let time = record
+                    .start_time_us(&mut lanes[0].held.backend, done.contains(&true))
+                    .await?;
+                stop_clocks(&mut lanes, time).await?;
+            }
+
             let mut outcomes = Outcomes::new();
             run_lanes(&mut lanes, parts, parameters, true, &mut outcomes).await;
             for (part, outcome) in outcomes.iter().enumerate() {
@@ -235,6 +270,9 @@ impl Session {
             }
             // A record that stays behind is replaced by the next attempt.
             let _ = record.remove(&mut lanes[0].held.backend).await;
+        }
+        if shares_time {
+            restart_clocks(&mut lanes).await;
         }
         self.put_back(lanes);
         match outcome {

@@ -129,6 +129,33 @@ async fn control_or_close(lanes: &mut [Lane], sql: &str) {
     }
 }
 
+/// Returns a server's time in microseconds since the Unix epoch.
+pub(super) async fn server_time_us(backend: &mut Backend) -> Result<u64, BackendError> {
+    let time = backend
+        .number(b"SELECT CAST(@@timestamp * 1000000 AS UNSIGNED)")
+        .await?;
+    time.ok_or_else(|| {
+        ServerError::new(1105, b"HY000", "the server did not return its time").into()
+    })
+}
+
+/// Gives all lanes the same value of `NOW()` until [`restart_clocks`] is called.
+pub(super) async fn stop_clocks(lanes: &mut [Lane], time_us: u64) -> Result<(), BackendError> {
+    let sql = format!(
+        "SET timestamp = {}.{:06}",
+        time_us / 1_000_000,
+        time_us % 1_000_000
+    );
+    control_all(lanes, &sql).await
+}
+
+pub(super) async fn restart_clocks(lanes: &mut [Lane]) {
+    control_or_close(lanes, "SET timestamp = DEFAULT").await;
+    for lane in lanes {
+        lane.held.backend.changed.clear();
+    }
+}
+
 impl Session {
     /// Runs queries with few rows and returns their responses.
     pub(super) async fn read_all(
@@ -216,42 +243,20 @@ impl Session {
         generates_keys: bool,
         parameters: Option<&[Parameter]>,
     ) -> Result<Vec<Response>, BackendError> {
-        let has_own_time = self
-            .variables
-            .system("timestamp")
-            .is_some_and(|value| value != b"DEFAULT");
-        if has_own_time {
+        if self.variables.has_fixed_time() {
             return self
                 .run_first_then_others(lanes, parts, generates_keys, parameters)
                 .await;
         }
-        let now = lanes[0]
-            .held
-            .backend
-            .rows(b"SELECT UNIX_TIMESTAMP(NOW(6))")
-            .await?;
-        let now = now
-            .into_iter()
-            .flatten()
-            .flatten()
-            .next()
-            .unwrap_or_default();
-        let outcome = match control_all(
-            lanes,
-            &format!("SET timestamp = {}", String::from_utf8_lossy(&now)),
-        )
-        .await
-        {
+        let now = server_time_us(&mut lanes[0].held.backend).await?;
+        let outcome = match stop_clocks(lanes, now).await {
             Ok(()) => {
                 self.run_first_then_others(lanes, parts, generates_keys, parameters)
                     .await
             }
             Err(error) => Err(error),
         };
-        control_or_close(lanes, "SET timestamp = DEFAULT").await;
-        for lane in lanes {
-            lane.held.backend.changed.clear();
-        }
+        restart_clocks(lanes).await;
         outcome
     }
 

@@ -394,6 +394,61 @@ fn run_seed(seed: u64, name: &str) -> Count {
     count
 }
 
+#[test]
+#[ignore = "needs a database server to compare with"]
+fn rewritten_statements_keep_their_parameters() {
+    let mut pair = Pair::new("steps", &["ds_0", "ds_1", "ds_2"], BANK);
+    let mut count = Count::default();
+    for table in TABLES {
+        count.change(&mut pair, table);
+    }
+    for id in 0..30 {
+        count.change(
+            &mut pair,
+            &format!("INSERT INTO account (id, small) VALUES ({id}, {id} % 7)"),
+        );
+        count.change(
+            &mut pair,
+            &format!(
+                "INSERT INTO entry VALUES ({id}, {}, {id} % 11, NULL)",
+                29 - id
+            ),
+        );
+    }
+
+    let statements: [(&str, &[i64]); 6] = [
+        (
+            "UPDATE entry SET amount = ? WHERE id > ? ORDER BY amount, id LIMIT ?",
+            &[20, 3, 7],
+        ),
+        (
+            "UPDATE entry SET amount = ? + (SELECT MAX(small) FROM account WHERE id < ?) WHERE id > ?",
+            &[1, 5, 25],
+        ),
+        (
+            "DELETE FROM entry WHERE id > ? AND id IN (SELECT small FROM account WHERE id > ?) ORDER BY id LIMIT ?",
+            &[1, 9, 3],
+        ),
+        (
+            "SELECT e.id, small FROM entry e LEFT JOIN account a ON a.id = amount WHERE e.id > ? ORDER BY 1 LIMIT ?, ?",
+            &[2, 9, 5],
+        ),
+        (
+            "SELECT * FROM (SELECT e.* FROM entry e JOIN account a ON a.id = amount AND small > ?) x WHERE id > ? ORDER BY id LIMIT ?",
+            &[1, 8, 6],
+        ),
+        ("CHECKSUM TABLE entry", &[]),
+    ];
+    for (sql, values) in statements {
+        let parameters: Vec<Parameter> = values.iter().map(|&value| number(value)).collect();
+        count.compare(&mut pair, sql, &parameters, true, Format::Binary);
+        count.compare(&mut pair, "SELECT * FROM entry", &[], false, Format::Text);
+    }
+
+    assert_eq!(count.failed, 0);
+    count.report("steps");
+}
+
 /// Number of statements per seed.
 const STATEMENTS: usize = 1000;
 

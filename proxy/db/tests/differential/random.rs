@@ -543,7 +543,17 @@ impl Random {
 
     pub fn change(&mut self) -> String {
         let id = self.below(80);
-        match self.below(16) {
+        match self.below(19) {
+            16 => format!(
+                "UPDATE account SET small = 4 WHERE id > {id} ORDER BY owner DESC, id LIMIT {}",
+                self.below(9)
+            ),
+            17 => format!(
+                "DELETE FROM entry WHERE id IN (SELECT small FROM account WHERE id < {id}) ORDER BY amount, id LIMIT 2"
+            ),
+            18 => format!(
+                "UPDATE entry SET amount = (SELECT COUNT(*) FROM account WHERE id > {id}) WHERE id < 9"
+            ),
             6 => format!(
                 "INSERT INTO account (id, small, owner) SELECT id + 600, 5, owner FROM account WHERE id = {id}"
             ),

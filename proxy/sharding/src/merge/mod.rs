@@ -4,6 +4,7 @@ mod column;
 mod decimal;
 mod formula;
 mod group;
+mod maintenance;
 mod row;
 mod value;
 
@@ -14,11 +15,12 @@ use std::sync::Arc;
 pub use column::Column;
 pub(crate) use column::{read_text, write_text};
 pub use row::write_row;
-pub(crate) use value::kind;
+pub(crate) use value::{ENUM, SET, kind};
 
 use crate::{DDL_RECORD_PREFIX, LogicalNames, Rejection};
 pub(crate) use formula::{Formula, Operation};
 use group::Groups;
+use maintenance::MaintenanceReport;
 use row::Row;
 use value::Sortable;
 
@@ -52,6 +54,8 @@ pub struct RowMerge {
     pub(crate) like: Option<Vec<u8>>,
     /// Names to translate in rows that describe one table, as those of SHOW INDEX do.
     pub(crate) described: Option<Arc<LogicalNames>>,
+    /// Names to translate in the result of a statement such as ANALYZE TABLE.
+    pub(crate) maintained: Option<Arc<LogicalNames>>,
     /// Whether all parts are the same SELECT on different shards, and so have the same columns.
     pub(crate) is_uniform: bool,
 }
@@ -101,6 +105,8 @@ impl RowMerge {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Weight {
     pub place: ColumnPosition,
+    /// Whether the key is the Unix time of a TIMESTAMP instead.
+    pub is_instant: bool,
 }
 
 /// Position of a column in the parts' rows.
@@ -230,6 +236,7 @@ pub struct Merger {
     renames_values: bool,
     like: Option<Vec<u8>>,
     described: Option<Arc<LogicalNames>>,
+    report: Option<MaintenanceReport>,
     /// Sorted, deduplicated rows with replaced table names.
     listed: BTreeSet<Vec<Option<Vec<u8>>>>,
     distinct_parts: usize,
@@ -328,6 +335,10 @@ impl Merger {
             renames_values: merge.renames_values,
             like: merge.like.clone(),
             described: merge.described.clone(),
+            report: merge
+                .maintained
+                .clone()
+                .map(|names| MaintenanceReport::new(names, format)),
             listed: BTreeSet::new(),
             distinct_parts: merge.distinct_parts,
             seen: HashSet::new(),
@@ -413,6 +424,16 @@ impl Merger {
                     }),
                 },
             };
+            if let Some(report) = &mut self.report {
+                if let Some((_, row)) = next {
+                    report.add(row.values());
+                    continue;
+                }
+                return Ok(report.pop().map_or(Step::Done, |values| {
+                    let values: Vec<_> = values.iter().map(Option::as_deref).collect();
+                    Step::Row(row::write(&values, &self.columns, self.format))
+                }));
+            }
             // Renaming changes the order and creates duplicates, so all rows are collected before
             // the first one is returned.
             if self.renames_values {
@@ -630,7 +651,9 @@ pub(crate) fn comparable(
 ) -> Result<usize, Rejection> {
     let column = &columns[at];
     // A string has the binary collation if `character_set_results` is binary, so prefer its sort key.
-    if column.has_plain_order() && (weight.is_none() || !column.is_string()) {
+    if column.has_plain_order()
+        && weight.is_none_or(|weight| !weight.is_instant && !column.is_string())
+    {
         return Ok(at);
     }
     // Servers order JSON values by their type and content, for which there is no sort key.

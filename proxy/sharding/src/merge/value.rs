@@ -25,8 +25,8 @@ pub(crate) mod kind {
 }
 
 pub(crate) const UNSIGNED: u16 = 32;
-const ENUM: u16 = 256;
-const SET: u16 = 2048;
+pub(crate) const ENUM: u16 = 256;
+pub(crate) const SET: u16 = 2048;
 pub(crate) const BINARY_COLLATION: u16 = 63;
 
 /// A value with a total order, in which NULL sorts first.

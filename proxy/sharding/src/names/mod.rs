@@ -6,6 +6,7 @@
 //! a subquery does not restrict the outer query's rows.
 
 mod conditions;
+mod searches;
 mod walk;
 
 use std::collections::HashMap;
@@ -135,6 +136,15 @@ pub(crate) struct Trace<'s> {
     /// The column references, each with its block.
     pub columns: Vec<(usize, &'s Column)>,
     pub common_reads: Vec<CommonRead>,
+    pub shared_columns: Vec<SharedColumn>,
+}
+
+/// A column that USING or NATURAL JOIN compares.
+pub(crate) struct SharedColumn {
+    pub name: String,
+    /// The members on the left and on the right side.
+    pub members: [usize; 2],
+    pub scope: Scope,
 }
 
 /// A reference to a common table expression.
@@ -154,6 +164,10 @@ pub(crate) struct Names<'s, 'l> {
     pub members: Vec<Member<'s>>,
     pub blocks: Vec<Block<'s>>,
     pub mentions: Vec<Mention>,
+    /// The calls of MATCH, each with its block.
+    pub searches: Vec<(usize, &'s Expression)>,
+    /// The calls of MATCH that are used as booleans.
+    tested_searches: Vec<Span>,
     /// Details for a federation. They are recorded only if this is set before the analysis.
     pub trace: Option<Trace<'s>>,
     variables: Vec<Variable>,
@@ -183,6 +197,8 @@ impl<'s, 'l> Names<'s, 'l> {
             members: Vec::new(),
             blocks: Vec::new(),
             mentions: Vec::new(),
+            searches: Vec::new(),
+            tested_searches: Vec::new(),
             trace: None,
             variables: Vec::new(),
             links: Vec::new(),
@@ -283,6 +299,34 @@ impl<'s, 'l> Names<'s, 'l> {
                 let (member, name) = self.column(block, column)?;
                 self.definition(member, &name)
             }
+        }
+    }
+
+    /// Returns the schema definition of a column reference in a block.
+    pub(crate) fn column_definition(
+        &self,
+        block: usize,
+        column: &Column,
+    ) -> Option<&'s schema::Column> {
+        let (member, name) = self.column(block, column)?;
+        self.definition(member, &name)
+    }
+
+    /// Returns the members of a block's FROM clause, from left to right.
+    pub(crate) fn members_of(&self, block: usize) -> impl Iterator<Item = usize> {
+        (0..self.members.len()).filter(move |&member| self.members[member].block == block)
+    }
+
+    pub(crate) fn only_member(&self, block: usize) -> Option<usize> {
+        let mut members = self.members_of(block);
+        members.next().filter(|_| members.next().is_none())
+    }
+
+    /// Returns the block of a derived table that consists of one SELECT.
+    pub(crate) fn derived_block(&self, member: usize) -> Option<usize> {
+        match &self.members[member].kind {
+            MemberKind::Derived { blocks, .. } if blocks.len() == 1 => Some(blocks[0]),
+            _ => None,
         }
     }
 

@@ -2,7 +2,8 @@
 
 use super::conditions::Scope;
 use super::{
-    Block, Common, CommonRead, Link, Member, MemberKind, Mention, Names, Role, TableLocation,
+    Block, Common, CommonRead, Link, Member, MemberKind, Mention, Names, Role, SharedColumn,
+    TableLocation,
 };
 use crate::syntax::{
     Body, Expression, ExpressionKind, Item, ItemValue, JoinKind, Order, Query, Select, Source,
@@ -103,8 +104,8 @@ impl<'s> Names<'s, '_> {
         }
         self.condition(select.condition.as_ref(), block);
         self.order(&select.group, block);
-        if let Some(having) = &select.having {
-            self.expression(having, block);
+        for value in select.having.iter().chain(&select.window_values) {
+            self.expression(value, block);
         }
         block
     }
@@ -128,6 +129,7 @@ impl<'s> Names<'s, '_> {
 
     fn filter(&mut self, condition: &'s Expression, block: usize, scope: Scope) {
         self.expression(condition, block);
+        self.record_test(condition);
         self.restrict(condition, block, scope);
         if let Some(trace) = &mut self.trace {
             trace.conditions.push((block, condition, scope));
@@ -225,14 +227,32 @@ impl<'s> Names<'s, '_> {
                     shared = self.shared_columns(first, middle, last);
                 }
                 for name in shared {
-                    let find = |from: usize, to: usize| {
+                    let find_in = |names: &Self, from: usize, to: usize| {
                         (from..to).find(|&member| {
-                            self.members[member].block == block
-                                && self.has_column(member, &name) != Some(false)
+                            names.members[member].block == block
+                                && names.has_column(member, &name) != Some(false)
                         })
                     };
-                    if let (Some(left), Some(right)) = (find(first, middle), find(middle, last)) {
+                    if let (Some(left), Some(right)) =
+                        (find_in(self, first, middle), find_in(self, middle, last))
+                    {
                         self.link((left, &name), (right, &name), scope);
+
+                        // After an earlier RIGHT JOIN, the name may denote another member's column.
+                        let is_certain = |member: usize, end: usize| {
+                            !self.members[member].nullable
+                                || find_in(self, member + 1, end).is_none()
+                        };
+                        if is_certain(left, middle)
+                            && is_certain(right, last)
+                            && let Some(trace) = &mut self.trace
+                        {
+                            trace.shared_columns.push(SharedColumn {
+                                name,
+                                members: [left, right],
+                                scope,
+                            });
+                        }
                     }
                 }
             }
@@ -360,6 +380,7 @@ impl<'s> Names<'s, '_> {
 
     /// Analyses the names and subqueries in an expression.
     pub(crate) fn expression(&mut self, expression: &'s Expression, block: usize) {
+        self.record_search(expression, block);
         match &expression.kind {
             ExpressionKind::Column(column) => {
                 if let Some(trace) = &mut self.trace {

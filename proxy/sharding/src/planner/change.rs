@@ -6,7 +6,7 @@ use super::place::Placement;
 use super::{Request, select};
 use crate::constant::{Literal, written};
 use crate::names::{Limit, MemberKind, Names, Role, TableLocation};
-use crate::rewrite::{Bit, Edit, Rewriter, Written, table_edits};
+use crate::rewrite::{Bit, Edit, Rewriter, Written, identifier, table_edits};
 use crate::route::Route;
 use crate::schema::{Class, RANDOM_FUNCTIONS};
 use crate::syntax::{Column, Delete, Expression, ExpressionKind, Filter, Update};
@@ -53,17 +53,11 @@ impl<'s> Request<'s> {
                 }
             }
         }
-        if let Some(plan) = self.broadcast(&names, &targets, update.filter.has_limit)? {
+        if let Some(plan) = self.broadcast(&names, &targets, &update.filter)? {
             return Ok(plan);
         }
         let placement = self.place(&names)?;
-        self.check(
-            &names,
-            &placement,
-            &targets,
-            update.filter.condition.as_ref(),
-            update.filter.has_limit,
-        )?;
+        self.check(&names, &placement, &targets, &update.filter)?;
         let mut unproven = Vec::new();
         for assignment @ (column, value) in &update.set {
             if let Err(rejection) = self.check_stays(&names, &placement, block, column, value) {
@@ -86,7 +80,7 @@ impl<'s> Request<'s> {
                     .collect();
                 self.guarded(&names, &placement, (update, condition), &keys, rejection)
             }
-            _ => self.change(&names, placement, false),
+            _ => self.change(&names, placement, Vec::new(), false),
         }
     }
 
@@ -198,19 +192,13 @@ impl<'s> Request<'s> {
         for value in delete.returning.iter().flatten() {
             names.expression(value, block);
         }
-        if let Some(plan) = self.broadcast(&names, &targets, delete.filter.has_limit)? {
+        if let Some(plan) = self.broadcast(&names, &targets, &delete.filter)? {
             return Ok(plan);
         }
         let placement = self.place(&names)?;
 
-        self.check(
-            &names,
-            &placement,
-            &targets,
-            delete.filter.condition.as_ref(),
-            delete.filter.has_limit,
-        )?;
-        self.change(&names, placement, delete.returning.is_some())
+        self.check(&names, &placement, &targets, &delete.filter)?;
+        self.change(&names, placement, Vec::new(), delete.returning.is_some())
     }
 
     /// Plans a change whose target is a broadcast table. Returns `None` for other targets.
@@ -218,7 +206,7 @@ impl<'s> Request<'s> {
         &self,
         names: &Names<'s, '_>,
         targets: &[usize],
-        has_limit: bool,
+        filter: &Filter,
     ) -> Result<Option<Plan>, Rejection> {
         let is_broadcast = |member: usize| {
             matches!(
@@ -232,19 +220,53 @@ impl<'s> Request<'s> {
         if !targets.iter().any(|&member| is_broadcast(member)) {
             return Ok(None);
         }
-        if has_limit && self.rules.sources.len() > 1 {
+
+        let edits = Vec::from_iter(self.total_order(names, filter)?);
+        self.change_everywhere(names, edits, false).map(Some)
+    }
+
+    /// Returns the edit that adds the primary key to the order of a change with LIMIT, so that it
+    /// selects the same rows in each copy of a broadcast table.
+    fn total_order(
+        &self,
+        names: &Names<'s, '_>,
+        filter: &Filter,
+    ) -> Result<Option<Edit>, Rejection> {
+        if filter.limit.is_none() || self.rules.sources.len() == 1 {
+            return Ok(None);
+        }
+        let key = match names.members[0].kind {
+            MemberKind::Table {
+                columns: Some(table),
+                ..
+            } => table.primary_key(),
+            _ => Vec::new(),
+        };
+        if key.is_empty() {
             return refuse(
                 "LIMIT may select different rows in each data source",
-                "Select the rows by their key",
+                "Give the table a primary key",
             );
         }
-        self.change_everywhere(names, false).map(Some)
+
+        let columns: Vec<String> = key.iter().map(|column| identifier(&column.name)).collect();
+        let separator = if filter.order.is_empty() {
+            " ORDER BY"
+        } else {
+            ","
+        };
+        let start = self.lexed.bytes(filter.span.to - 2, filter.span.to).start;
+        Ok(Some(Edit::replace(
+            start..start,
+            format!("{separator} {} ", columns.join(", ")),
+        )))
     }
 
     /// Plans a statement on broadcast tables for every data source.
     pub(super) fn change_everywhere(
         &self,
         names: &Names<'s, '_>,
+        mut edits: Vec<Edit>,
         generates_keys: bool,
     ) -> Result<Plan, Rejection> {
         let other = names.members.iter().find(|member| {
@@ -259,15 +281,23 @@ impl<'s> Request<'s> {
                 "Read the values in a separate statement",
             );
         }
-        let is_unlike =
-            |at: usize| self.lexed.is(at + 1, "(") && self.lexed.is_any(at, &RANDOM_FUNCTIONS);
-        if self.rules.sources.len() > 1 && (0..self.lexed.tokens.len()).any(is_unlike) {
-            return refuse(
-                "a non-deterministic function would write a different value to each data source",
-                "Generate the value in the application",
-            );
+
+        edits.extend(self.session_edits()?);
+        let calls = (0..self.lexed.tokens.len())
+            .filter(|&at| self.rules.sources.len() > 1 && self.lexed.is(at + 1, "("));
+        for at in calls {
+            if self.lexed.is(at, "SYSDATE") {
+                // Unlike SYSDATE(), NOW() returns the timestamp that all copies share.
+                edits.push(Edit::replace(self.lexed.bytes(at, at + 1), "NOW"));
+            } else if self.lexed.is_any(at, &RANDOM_FUNCTIONS) {
+                return refuse(
+                    "a non-deterministic function would write a different value to each data source",
+                    "Generate the value in the application",
+                );
+            }
         }
-        let rewriter = Rewriter::new(self.lexed, table_edits(names), self.session_edits()?);
+
+        let rewriter = Rewriter::new(self.lexed, table_edits(names), edits);
         let parts = (0..self.rules.sources.len())
             .map(|source| self.part(source, rewriter.write(0..self.lexed.end, &|_| None)));
         let parts: Vec<Part> = parts.collect();
@@ -280,23 +310,23 @@ impl<'s> Request<'s> {
         names: &Names<'_, '_>,
         placement: &Placement,
         targets: &[usize],
-        condition: Option<&Expression>,
-        has_limit: bool,
+        filter: &Filter,
     ) -> Result<(), Rejection> {
         if placement.parts.len() < 2 {
             return Ok(());
         }
         select::closed(names)?;
-        if has_limit {
+        if self.effects.sets_variables {
             return refuse(
-                "LIMIT in an UPDATE or DELETE across shards is not supported",
-                "Select the rows by their key, or add a condition on the shard key",
+                "each shard would assign its own value to a user variable",
+                "Add a condition on the shard key, or compute the values in the application",
             );
         }
-        if !condition.is_some_and(Expression::has_column) && !self.hint.allows_all {
+        // `Planner::write_step` plans such a statement in two steps.
+        if filter.limit.is_some() {
             return refuse(
-                "an UPDATE or DELETE without a condition would change all rows of all shards",
-                "To allow this, prefix the statement with /* SHARDINGSPHERE_HINT: DISABLE_AUDIT_NAMES=all */",
+                "LIMIT cannot be divided among the shards of this UPDATE or DELETE",
+                "Select the rows by their key, or add a condition on the shard key",
             );
         }
         let is_divided = |member: usize| match &names.members[member].kind {
@@ -374,14 +404,16 @@ impl<'s> Request<'s> {
         }
     }
 
-    /// Plans a statement for its shards, rewriting only table names and session functions.
+    /// Plans a statement for its shards, with physical names, session values and further edits.
     pub(super) fn change(
         &self,
         names: &Names<'s, '_>,
         placement: Placement,
+        mut edits: Vec<Edit>,
         is_returning: bool,
     ) -> Result<Plan, Rejection> {
-        let rewriter = Rewriter::new(self.lexed, table_edits(names), self.session_edits()?);
+        edits.extend(self.session_edits()?);
+        let rewriter = Rewriter::new(self.lexed, table_edits(names), edits);
         let parts = placement.parts.iter().map(|shard| {
             let name = |member: usize| -> Option<Arc<str>> { shard.table(self, names, member) };
             self.part(shard.source, rewriter.write(0..self.lexed.end, &name))

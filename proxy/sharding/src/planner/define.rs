@@ -52,6 +52,13 @@ impl Request<'_> {
     }
 
     pub(super) fn define(&self, definition: &Definition) -> Result<Plan, Rejection> {
+        if let Some(plan) = self.rename()? {
+            return Ok(plan);
+        }
+        if definition.verb == Verb::Maintain {
+            return self.maintain(definition);
+        }
+
         let (parts, tables) = match self.definition_parts(definition, Vec::new()) {
             // DROP TABLE can list tables that are sharded differently, so drop them one by one.
             Err(_) if definition.verb == Verb::Drop && definition.tables.len() > 1 => {
@@ -59,19 +66,7 @@ impl Request<'_> {
             }
             found => found?,
         };
-        if definition.verb == Verb::Maintain {
-            let merge = match parts.len() {
-                1 => Merge::Pass,
-                _ => Merge::Rows(Arc::new(RowMerge::default())),
-            };
-            // All maintenance statements except CHECKSUM TABLE commit implicitly.
-            let access = if self.lexed.is(0, "CHECKSUM") {
-                Access::Lock
-            } else {
-                Access::Define
-            };
-            return Ok(self.run(parts, merge, access));
-        }
+
         // These statements can simply be repeated after a failure.
         let is_repeatable = definition.verb == Verb::Truncate
             || definition.is_temporary
@@ -87,9 +82,27 @@ impl Request<'_> {
         };
         Ok(Plan {
             changes_schema: true,
+            guard: self.check_definition(definition)?,
             pins_connection: definition.is_temporary,
             ..self.run(parts, merge, Access::Define)
         })
+    }
+
+    /// Plans ANALYZE, CHECK, CHECKSUM, OPTIMIZE or REPAIR TABLE.
+    fn maintain(&self, definition: &Definition) -> Result<Plan, Rejection> {
+        let (parts, _) = self.separate_parts(definition)?;
+        let merge = RowMerge {
+            maintained: Some(self.planner.names.clone()),
+            ..RowMerge::default()
+        };
+
+        // All maintenance statements except CHECKSUM TABLE commit implicitly.
+        let access = if self.lexed.is(0, "CHECKSUM") {
+            Access::Lock
+        } else {
+            Access::Define
+        };
+        Ok(self.run(parts, Merge::Rows(Arc::new(merge)), access))
     }
 
     fn separate_parts(
@@ -115,7 +128,12 @@ impl Request<'_> {
                 tables: vec![*name],
                 ..definition.clone()
             };
-            let (more_parts, more_tables) = self.definition_parts(&alone, removals.collect())?;
+            let (mut more_parts, more_tables) =
+                self.definition_parts(&alone, removals.collect())?;
+            // Checksums are added up, so only one copy of a broadcast table may contribute.
+            if self.lexed.is(0, "CHECKSUM") && self.location(*name) == TableLocation::Broadcast {
+                more_parts.truncate(1);
+            }
             parts.extend(more_parts);
             tables.extend(more_tables);
         }
@@ -128,6 +146,10 @@ impl Request<'_> {
         definition: &Definition,
         common_edits: Vec<Edit>,
     ) -> Result<(Vec<Part>, Vec<String>), Rejection> {
+        if let Some(template) = definition.template {
+            return self.like_parts(definition, template);
+        }
+
         let all = definition.tables.iter().chain(&definition.references);
         let main = self.location(definition.tables[0]);
         if let Some(at) = definition.other {

@@ -8,8 +8,8 @@ use crate::Rejection;
 use crate::constant::sets_last_insert_id;
 use crate::lexer::{Kind, Lexed};
 use crate::rewrite::{Edit, string_literal};
-use crate::schema::Schema;
-use crate::syntax::Span;
+use crate::schema::{FunctionEffect, LOCK_FUNCTIONS, Schema, StoredFunction};
+use crate::syntax::{At, Span};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SessionValue {
@@ -46,12 +46,16 @@ pub(super) struct Effects<'a> {
     /// The references to session values.
     pub values: Vec<(Span, SessionValue)>,
     pub takes_lock: bool,
+    /// Whether the statement acquires, releases or inspects a named lock.
+    pub uses_named_lock: bool,
     pub sets_variables: bool,
     pub sets_last_id: bool,
     /// Whether the statement has SQL_CALC_FOUND_ROWS.
     pub counts_rows: bool,
-    /// The data source of a stored function or procedure that the statement calls.
-    pub program_source: Option<&'a str>,
+    /// The calls of stored functions, each with the token of its name.
+    pub functions: Vec<(At, &'a StoredFunction)>,
+    /// The strongest effect of the stored functions and sequences that the statement uses.
+    pub function_effect: FunctionEffect,
 }
 
 fn variable(lexed: &Lexed<'_>, at: usize) -> Option<SessionValue> {
@@ -86,6 +90,9 @@ impl<'a> Effects<'a> {
                         .values
                         .extend(variable(lexed, at).map(|value| (span, value)));
                 }
+                Kind::Word if lexed.is(at, "NEXT") && lexed.is(at + 1, "VALUE") => {
+                    effects.add_effect(FunctionEffect::Writes)
+                }
                 Kind::Word => effects.counts_rows |= lexed.is(at, "SQL_CALC_FOUND_ROWS"),
                 _ => {}
             }
@@ -99,13 +106,48 @@ impl<'a> Effects<'a> {
         effects
     }
 
+    /// Returns whether the statement calls a function that a replica must not run.
+    pub(super) fn needs_primary(&self) -> bool {
+        self.uses_named_lock
+            || !self.functions.is_empty()
+            || self.function_effect >= FunctionEffect::Writes
+    }
+
+    fn add_effect(&mut self, effect: FunctionEffect) {
+        self.function_effect = self.function_effect.max(effect);
+        self.uses_named_lock |= effect == FunctionEffect::Locks;
+        self.takes_lock |= effect == FunctionEffect::Locks;
+    }
+
+    /// Records a call if its target is a stored function or a sequence of MariaDB.
+    fn stored_call(&mut self, lexed: &Lexed<'_>, schema: &'a Schema, name: usize) {
+        let is_qualified = name >= 2 && lexed.is(name - 1, ".");
+        let previous = name.saturating_sub(if is_qualified { 3 } else { 1 });
+        if !lexed.is_identifier(name)
+            || lexed.is_any(previous, &["INTO", "INSERT", "REPLACE", "IGNORE", "CALL"])
+        {
+            return;
+        }
+
+        // The body of another database's function is unknown.
+        let is_foreign = is_qualified && !lexed.name(name - 2).eq_ignore_ascii_case("sys");
+        if schema.has_programs()
+            && let Some(function) = schema.function(&lexed.name(name))
+        {
+            self.functions.push((name, function));
+            self.add_effect(schema.function_effect(function));
+        } else if is_foreign || lexed.is_any(name, &["NEXTVAL", "SETVAL"]) {
+            self.add_effect(FunctionEffect::Writes);
+        }
+    }
+
     /// Examines the token at `name`, which an opening parenthesis follows.
     fn call(&mut self, lexed: &Lexed<'_>, schema: &'a Schema, name: usize) {
         self.takes_lock |= lexed.is(name, "GET_LOCK");
         self.sets_last_id |= lexed.is(name, "LAST_INSERT_ID") && sets_last_insert_id(lexed);
-        if schema.has_programs() && lexed.is_identifier(name) {
-            self.program_source = self.program_source.or(schema.program(&lexed.name(name)));
-        }
+        self.uses_named_lock |= lexed.is_any(name, &LOCK_FUNCTIONS);
+        self.stored_call(lexed, schema, name);
+
         if lexed.is(name + 2, ")") && (name == 0 || !lexed.is(name - 1, ".")) {
             let span = Span {
                 from: name,
@@ -120,7 +162,8 @@ impl<'a> Effects<'a> {
 }
 
 impl Request<'_> {
-    /// Returns the edits that replace references to session values with those values.
+    /// Returns the edits that replace references to session values with those values, and that
+    /// remove the logical database from the calls of stored functions.
     pub(super) fn session_edits(&self) -> Result<Vec<Edit>, Rejection> {
         let context = self.context;
         let edit = |(span, value): &(Span, SessionValue)| {
@@ -154,7 +197,25 @@ impl Request<'_> {
                 if is_joined { format!(" {text}") } else { text },
             ))
         };
-        self.effects.values.iter().map(edit).collect()
+        let qualifiers = self
+            .function_qualifiers()
+            .map(|at| Ok(Edit::replace(self.lexed.bytes(at, at + 2), " ")));
+        self.effects
+            .values
+            .iter()
+            .map(edit)
+            .chain(qualifiers)
+            .collect()
+    }
+
+    /// Returns the tokens that qualify a stored function with the logical database.
+    pub(super) fn function_qualifiers(&self) -> impl Iterator<Item = At> {
+        let candidates = self
+            .effects
+            .functions
+            .iter()
+            .filter_map(|(name, _)| name.checked_sub(2));
+        candidates.filter(|&at| self.lexed.is(at + 1, ".") && self.is_own_database(at))
     }
 
     /// Returns the value of DATABASE(), or an empty string for NULL.

@@ -6,13 +6,15 @@ use std::collections::BTreeMap;
 use super::insert_keys::KeyValue;
 use super::place::Placement;
 use super::{Request, select};
-use crate::constant::Literal;
+use crate::constant::{Literal, is_utf8};
 use crate::names::{MemberKind, Names, Role, TableLocation};
 use crate::rewrite::{Bit, Edit, Rewriter, Written, identifier, string_literal, table_edits};
 use crate::route::Route;
 use crate::rules::ShardedTable;
 use crate::schema;
-use crate::syntax::{Body, Column, Expression, ExpressionKind, Insert, ItemValue, Query, Rows};
+use crate::syntax::{
+    Body, Column, Expression, ExpressionKind, Insert, ItemValue, Query, Rows, Source,
+};
 use crate::{Access, LastId, Merge, Part, Plan, Rejection, Value};
 
 fn refuse<T>(reason: impl Into<String>, remedy: impl Into<String>) -> Result<T, Rejection> {
@@ -60,7 +62,7 @@ impl<'s> Request<'s> {
         };
         let plan = if let Rows::Query(query) = &insert.rows {
             names.fill_from(query, &given, &table.key_columns());
-            target.insert_query(&names, query, &given, insert.returning.is_some())?
+            target.insert_query(&names, insert, query, &given)?
         } else {
             self.read_rows(&mut names, insert, block);
             target.insert_rows(
@@ -104,12 +106,12 @@ impl<'s> Request<'s> {
             if let (Some(root), Rows::Query(query)) = (placement.root, &insert.rows) {
                 select::check_rows(names, query, root)?;
             }
-            let plan = self.change(names, placement, insert.returning.is_some())?;
+            let plan = self.change(names, placement, Vec::new(), insert.returning.is_some())?;
             return Ok(plan.with_last_id(self.server_last_id(insert, columns)));
         }
         let Some(table) = columns.filter(|_| self.rules.sources.len() > 1) else {
             return Ok(self
-                .change_everywhere(names, false)?
+                .change_everywhere(names, Vec::new(), false)?
                 .with_last_id(self.server_last_id(insert, columns)));
         };
         let (given, rows) = (
@@ -156,7 +158,7 @@ impl<'s> Request<'s> {
                 "Provide a value for the column in all rows, or in none of a plain INSERT",
             );
         }
-        self.change_everywhere(names, generates_keys)
+        self.change_everywhere(names, Vec::new(), generates_keys)
     }
 }
 
@@ -207,12 +209,39 @@ impl Target<'_, '_> {
         Ok(())
     }
 
+    /// Returns the edit that names the columns of an INSERT that is routed by position. The stored
+    /// key is then the routed one, even if the columns have moved since the schema was read.
+    fn column_list(&self, insert: &Insert) -> Option<Edit> {
+        let Source::Table { name, .. } = insert.target else {
+            return None;
+        };
+        if insert.columns.is_some()
+            || matches!(insert.rows, Rows::Set(_))
+            || self.table.nodes.len() == 1
+        {
+            return None;
+        }
+
+        let visible = self
+            .columns?
+            .columns
+            .iter()
+            .filter(|column| !column.is_invisible);
+        let names: Vec<String> = visible.map(|column| identifier(&column.name)).collect();
+        let list = format!(" ({})", names.join(", "));
+
+        // The schema's names are UTF-8, which a server would misread in another character set.
+        let is_readable = list.is_ascii() || is_utf8(self.request.context.collation);
+        let end = self.request.lexed.bytes(0, name.name + 1).end;
+        is_readable.then(|| Edit::replace(end..end, list))
+    }
+
     fn insert_query(
         &self,
         names: &Names<'_, '_>,
+        insert: &Insert,
         query: &Query,
         given: &[String],
-        is_returning: bool,
     ) -> Result<Plan, Rejection> {
         let request = self.request;
         let generated = self.table.key.as_ref().map(|key| key.column.to_lowercase());
@@ -245,7 +274,8 @@ impl Target<'_, '_> {
         if let Some(root) = placement.root {
             select::check_rows(names, query, root)?;
         }
-        request.change(names, placement, is_returning)
+        let edits = Vec::from_iter(self.column_list(insert));
+        request.change(names, placement, edits, insert.returning.is_some())
     }
 
     fn insert_rows<'e>(
@@ -299,6 +329,7 @@ impl Target<'_, '_> {
         // The generated keys of each data node.
         let mut stored: BTreeMap<usize, Vec<String>> = BTreeMap::new();
         let mut edits = request.session_edits()?;
+        edits.extend(self.column_list(insert));
         // Pairs of a data node and the indexes of its rows.
         let mut shards: Vec<(usize, Vec<usize>)> = Vec::new();
         for (number, row) in rows.iter().enumerate() {
@@ -418,8 +449,7 @@ impl Target<'_, '_> {
     }
 
     fn column(&self, name: &str) -> Option<&schema::Column> {
-        let mut columns = self.columns?.columns.iter();
-        columns.find(|column| column.name.eq_ignore_ascii_case(name))
+        self.columns?.column(name)
     }
 
     /// Rejects an INSERT that would let each shard generate its own AUTO_INCREMENT values.

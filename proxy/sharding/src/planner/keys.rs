@@ -9,6 +9,7 @@ use crate::{Rejection, Value};
 /// Start of SNOWFLAKE timestamps, in milliseconds since the Unix epoch. ShardingSphere uses
 /// midnight of 2016-11-01 in its local time zone; this is that time in UTC+8.
 const EPOCH_MS: u64 = 1_477_929_600_000;
+const EPOCH_OFFSET_MINUTES: i16 = 8 * 60;
 const SEQUENCE_MAX: u64 = 4095;
 
 /// A SNOWFLAKE worker ID and the time range in which this proxy may use it.
@@ -97,14 +98,20 @@ impl Keys {
                     format!("{:032x}", mix(state.counter)).into_bytes(),
                 ))
             }
-            Generator::Snowflake { vibration_max } => {
+            Generator::Snowflake {
+                vibration_max,
+                offset_minutes,
+            } => {
                 let Some(worker) = state.worker else {
                     return Err(Rejection::unsupported(
                         "cannot generate SNOWFLAKE keys, because this proxy has no worker ID",
                         "Start the proxy with a unique worker ID from 0 to 1023",
                     ));
                 };
-                let now_ms = now_ms.max(EPOCH_MS);
+                let shift_minutes =
+                    offset_minutes.map_or(0, |offset| EPOCH_OFFSET_MINUTES - offset);
+                let epoch_ms = EPOCH_MS.saturating_add_signed(i64::from(shift_minutes) * 60_000);
+                let now_ms = now_ms.max(epoch_ms);
                 let (at_ms, sequence, begin) = if now_ms > state.last_ms {
                     let next = state.begin.map_or(0, |begin| begin + 1);
                     let begin = if next > u64::from(vibration_max) {
@@ -127,7 +134,7 @@ impl Keys {
                 }
                 (state.last_ms, state.sequence, state.begin) = (at_ms, sequence, begin);
                 let number = u64::from(worker.number);
-                let key = (at_ms - EPOCH_MS) << 22 | number << 12 | sequence;
+                let key = (at_ms - epoch_ms) << 22 | number << 12 | sequence;
                 Ok(Value::Integer(i128::from(key)))
             }
         }
@@ -163,7 +170,10 @@ mod tests {
         for _ in 0..3 {
             let all = keys
                 .make_all(
-                    Generator::Snowflake { vibration_max: 1 },
+                    Generator::Snowflake {
+                        vibration_max: 1,
+                        offset_minutes: None,
+                    },
                     EPOCH_MS + 9,
                     3000,
                 )
@@ -178,7 +188,10 @@ mod tests {
     #[test]
     fn keys_never_repeat_whatever_the_clock_does() {
         let maker = Keys::new(Some(5), 1);
-        let generator = Generator::Snowflake { vibration_max: 1 };
+        let generator = Generator::Snowflake {
+            vibration_max: 1,
+            offset_minutes: None,
+        };
         let make = |now_ms| match maker.make(generator, now_ms).unwrap() {
             Value::Integer(key) => key as u64,
             value => panic!("{value:?}"),
@@ -205,7 +218,10 @@ mod tests {
     #[test]
     fn a_number_that_others_had_makes_new_keys_only() {
         let maker = Keys::new(None, 1);
-        let generator = Generator::Snowflake { vibration_max: 1 };
+        let generator = Generator::Snowflake {
+            vibration_max: 1,
+            offset_minutes: None,
+        };
         let make = |now_ms| match maker.make(generator, EPOCH_MS + now_ms) {
             Ok(Value::Integer(key)) => Some(key as u64),
             _ => None,

@@ -3,12 +3,15 @@
 mod cache;
 mod change;
 mod define;
+mod definition_checks;
 mod effects;
 mod federation;
+mod functions;
 mod insert;
 mod insert_keys;
 mod inspect;
 mod keys;
+mod new_tables;
 mod place;
 mod qualifiers;
 mod query;
@@ -33,7 +36,10 @@ use crate::{
 };
 use cache::Cache;
 use effects::Effects;
-pub use federation::{Federation, Fragment, FragmentRows, JoinKeys, Subquery};
+pub use federation::{
+    Federation, Fragment, FragmentRows, JoinKeys, LimitedWrite, Subquery, WriteStep,
+    json_expression,
+};
 pub use keys::{Keys, Worker};
 pub use qualifiers::Qualifier;
 pub(crate) use qualifiers::statement_tables;
@@ -80,9 +86,9 @@ impl Planner {
                 && !options.has_other_databases,
             is_mariadb: options.is_mariadb,
             names: Arc::new(names),
+            schema: RwLock::new(Arc::new(options.schema.with_exact_keys(&rules))),
             rules,
             database: options.database,
-            schema: RwLock::new(Arc::new(options.schema)),
             keys: Keys::new(options.worker, options.seed),
             templates: RouteTemplates::default(),
             cache: Cache::new(options.cache_bytes_max),
@@ -132,6 +138,7 @@ impl Planner {
 
     /// Replaces the table metadata.
     pub fn set_schema(&self, schema: Schema) {
+        let schema = schema.with_exact_keys(&self.rules);
         *self.schema.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(schema);
     }
 
@@ -155,7 +162,8 @@ impl Planner {
         context: &Context,
     ) -> Result<Plan, Rejection> {
         self.with_request(sql, parameters, context, |request| {
-            if let Some(command) = request.command()? {
+            if let Some(mut command) = request.command()? {
+                request.route_assignments(&mut command)?;
                 return Ok(Plan::new(Action::Session(command), Access::Read));
             }
             if let Some(source) = request.hinted_source() {
@@ -164,9 +172,9 @@ impl Planner {
             match self.cache.parse(request.lexed) {
                 Ok(statement) => match request.equivalent(&statement) {
                     Some(other) => self.plan(&other.sql, parameters, context),
-                    None => request.plan(&statement),
+                    None => request.check_functions(request.plan(&statement)?),
                 },
-                Err(rejection) => request.unparsed(rejection),
+                Err(rejection) => request.check_functions(request.unparsed(rejection)?),
             }
         })
     }
@@ -342,16 +350,16 @@ impl<'a> Request<'a> {
             }
             merge => merge,
         };
-        // WRITE_ROUTE_ONLY sends reads to the primary, so that they see recent writes.
         let access = match access {
-            Access::Read if self.hint.to_primary => Access::Lock,
+            Access::Read => self.read_access(),
+            Access::Lock if self.read_access() == Access::Write => Access::Write,
             access => access,
         };
         let effects = self.effects;
         let mut plan = Plan::new(Action::Run { parts, merge }, access);
         (plan.pins_connection, plan.sets_variables) = (effects.takes_lock, effects.sets_variables);
         // A stored function can read LAST_INSERT_ID().
-        if effects.sets_last_id || effects.program_source.is_some() {
+        if effects.sets_last_id || !effects.functions.is_empty() {
             plan.last_id = LastId::OnServer;
         }
         if effects.counts_rows {

@@ -8,12 +8,11 @@ use std::sync::Arc;
 
 use super::Request;
 use crate::Rejection;
-use crate::algorithm::Algorithm;
 use crate::catalog::{View, find_view};
 use crate::constant::Constants;
 use crate::names::{Member, MemberKind, Names, Role, TableLocation};
 use crate::route::Route;
-use crate::rules::{ShardedTable, Strategy};
+use crate::rules::ShardedTable;
 use crate::schema::{Class, Column};
 use crate::syntax::TableName;
 
@@ -180,11 +179,7 @@ impl<'a> Request<'a> {
                     }
                 )
             });
-            let program = self
-                .effects
-                .program_source
-                .and_then(|name| self.rules.source(name));
-            let source = home.or(program).unwrap_or(if is_broadcast {
+            let source = home.or(self.function_source()).unwrap_or(if is_broadcast {
                 0
             } else {
                 self.rules.default_source
@@ -300,7 +295,7 @@ impl<'a> Request<'a> {
                     fixed.push((spread.member, *node));
                 }
                 ([node], home) if home == source => fixed.push((spread.member, *node)),
-                _ => return Err(self.apart(root, spread)),
+                _ => return Err(self.apart(names, root, spread)),
             }
         }
         if nodes.is_empty() {
@@ -351,7 +346,9 @@ impl<'a> Request<'a> {
             let nodes = &self.rules.tables[table].nodes;
             Some((member, nodes.iter().position(|node| node.source == source)?))
         };
-        sources.into_iter().find_map(|source| {
+        let has_functions =
+            |source: &usize| self.missing_function(self.source_name(*source)).is_none();
+        sources.filter(has_functions).find_map(|source| {
             let nodes: Option<Vec<_>> = names
                 .sharded()
                 .map(|(member, table)| node(member, table, source))
@@ -363,7 +360,22 @@ impl<'a> Request<'a> {
         })
     }
 
-    fn apart(&self, root: &Spread<'_>, other: &Spread<'_>) -> Rejection {
+    fn apart(&self, names: &Names<'_, '_>, root: &Spread<'_>, other: &Spread<'_>) -> Rejection {
+        let has_inexact_key = |spread: &Spread<'_>| {
+            let keys = spread.table.key_columns().into_iter();
+            keys.filter_map(|key| names.definition(spread.member, key))
+                .any(|column| {
+                    matches!(
+                        column.class,
+                        Class::Text {
+                            is_exact: false,
+                            ..
+                        }
+                    )
+                })
+        };
+        let is_inexact = has_inexact_key(root) || has_inexact_key(other);
+
         let (one, other) = (root.table, other.table);
         let equal: Vec<String> = one
             .key_columns()
@@ -373,6 +385,10 @@ impl<'a> Request<'a> {
             .collect();
         let remedy = match (one.binding == other.binding, equal.is_empty()) {
             (_, true) => "Add conditions on their shard keys".to_owned(),
+            (true, _) if is_inexact => format!(
+                "Their shard keys are case-insensitive, so a join on {} also needs exactShardingKey on both tables",
+                equal.join(" AND ")
+            ),
             (true, _) => format!("Join them on {}", equal.join(" AND ")),
             (false, _) => format!(
                 "List them under bindingTables and join them on {}",
@@ -428,9 +444,6 @@ fn is_beside(names: &Names<'_, '_>, root: &Spread<'_>, other: &Spread<'_>) -> bo
 /// Java hash codes as an int and as a long.
 fn has_same_keys(table: &ShardedTable, one: &Column, other: &Column) -> bool {
     let is_whole = |class: &Class| matches!(class, Class::Integer { .. } | Class::Decimal(0));
-    let is_hashed = [&table.by_source, &table.by_table]
-        .iter()
-        .any(|strategy| matches!(strategy, Strategy::Columns(_, it) if matches!(**it, Algorithm::HashModulo { .. })));
     match (&one.class, &other.class) {
         (one, other) if !one.is_exact() || !other.is_exact() => false,
         (
@@ -441,6 +454,6 @@ fn has_same_keys(table: &ShardedTable, one: &Column, other: &Column) -> bool {
                 is_unpadded: other, ..
             },
         ) => one == other,
-        (one, other) => one == other || is_whole(one) && is_whole(other) && !is_hashed,
+        (one, other) => one == other || is_whole(one) && is_whole(other) && !table.is_hashed(),
     }
 }

@@ -74,6 +74,7 @@ impl<'a> Request<'a> {
                     .values
                     .iter()
                     .any(|(span, _)| item.span.contains(span.from))
+                    || self.function_qualifiers().any(|at| item.span.contains(at))
             };
             item.alias.is_none() && !is_plain && (is_rewritten(item.span) || has_value())
         };
@@ -92,7 +93,9 @@ impl<'a> Request<'a> {
         } else {
             Access::Read
         };
-        let (parts, merge) = if query.others.is_empty() {
+        let (parts, merge) = if self.context.locks_reads && !query.locks {
+            self.locking_parts(query)?
+        } else if query.others.is_empty() {
             self.parts(query, 0..self.lexed.end)?
         } else {
             self.union(query)?
@@ -105,6 +108,24 @@ impl<'a> Request<'a> {
             found_rows: self.found_rows(query),
             ..self.run(parts.collect(), merge, access)
         })
+    }
+
+    /// Rewrites a query so that it takes shared locks. A locking clause covers only its own SELECT,
+    /// so a query with several is rejected here and runs as a federation.
+    fn locking_parts(&self, query: &'a Query) -> Result<Parts, Rejection> {
+        let selects = (0..self.lexed.tokens.len()).filter(|&at| self.lexed.is(at, "SELECT"));
+        if selects.count() > 1 || !matches!(query.first, Body::Select(_)) {
+            return Err(Rejection::unsupported(
+                "cannot lock the rows of a nested subquery",
+                "Read its values in a separate statement",
+            ));
+        }
+
+        let (mut parts, merge) = self.parts(query, self.lexed.bytes(0, query.span.to))?;
+        for (_, written) in &mut parts {
+            written.push(" LOCK IN SHARE MODE");
+        }
+        Ok((parts, merge))
     }
 
     /// Rewrites the query in `range` for each shard, and returns the merge if there are several.
@@ -137,7 +158,7 @@ impl<'a> Request<'a> {
         edits.extend(titles.map(|(_, edit)| edit));
         edits.extend(merging.edits);
         let rewriter = Rewriter::new(self.lexed, table_edits(&names), edits);
-        let may_unite = merging.may_unite && !self.explains;
+        let may_unite = merging.may_unite && !self.explains && !self.context.locks_reads;
         let last = self.lexed.bytes(0, self.lexed.tokens.len()).end;
         let range = if may_unite {
             range.start..range.end.min(last)

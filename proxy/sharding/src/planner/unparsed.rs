@@ -61,7 +61,7 @@ impl Request<'_> {
         Rewriter::new(self.lexed, edits, Vec::new()).write(0..self.lexed.end, &|_| None)
     }
 
-    fn is_own_database(&self, at: usize) -> bool {
+    pub(super) fn is_own_database(&self, at: usize) -> bool {
         self.lexed.is_identifier(at) && self.lexed.name(at).eq_ignore_ascii_case(self.database)
     }
 
@@ -101,6 +101,9 @@ impl Request<'_> {
         let lexed = self.lexed;
         if lexed.is(0, "LOCK") && lexed.is_any(1, &["TABLE", "TABLES"]) {
             return self.lock_tables();
+        }
+        if let Some(plan) = self.rename()? {
+            return Ok(plan);
         }
         if let Some(plan) = self.database_statement() {
             return plan;

@@ -2,6 +2,7 @@
 
 mod binding;
 pub(crate) mod read;
+mod suggestions;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -65,6 +66,8 @@ pub(crate) struct ShardedTable {
     pub key: Option<GeneratedKey>,
     /// Whether an auditor requires a condition on the shard key.
     pub needs_key: bool,
+    /// The value of `exactShardingKey`: whether a string key is always spelled as it is stored.
+    pub has_exact_key: Option<bool>,
 }
 
 /// The physical tables of a sharded table in one data source.
@@ -106,6 +109,8 @@ pub(crate) enum Generator {
     Snowflake {
         /// Maximum sequence number with which a millisecond starts (`max-vibration-offset`).
         vibration_max: u16,
+        /// UTC offset of the midnight at which the timestamps start (`epoch-utc-offset`).
+        offset_minutes: Option<i16>,
     },
     Uuid,
     /// A generator that returns a constant, as in ShardingSphere's tests.
@@ -180,6 +185,26 @@ impl ShardedTable {
             .iter()
             .map(|group| sources[group.source].clone());
         self.source_names = names.collect();
+    }
+
+    /// Returns whether the shard of a row depends on the Java hash code of its key.
+    pub(crate) fn is_hashed(&self) -> bool {
+        [&self.by_source, &self.by_table]
+            .into_iter()
+            .any(|strategy| match strategy {
+                Strategy::Columns(_, algorithm) => match &**algorithm {
+                    Algorithm::HashModulo { .. } => true,
+                    Algorithm::Inline(template) => template.is_hashed,
+                    _ => false,
+                },
+                _ => false,
+            })
+    }
+
+    /// Returns whether equal keys select the data node with the same index in both tables.
+    pub(crate) fn is_sharded_like(&self, other: &Self) -> bool {
+        let mut aligned = other.clone();
+        binding::align(self, &mut aligned).is_ok() && aligned.nodes == other.nodes
     }
 
     /// Returns the distinct shard key columns, in lower case.

@@ -64,6 +64,11 @@ pub(crate) fn text(node: &Node) -> Option<&str> {
     }
 }
 
+fn utc_offset_minutes(text: &str) -> Option<i16> {
+    let offset = jiff::fmt::strtime::parse("%:z", text).ok()?.offset()?;
+    i16::try_from(offset.seconds() / 60).ok()
+}
+
 pub(crate) fn entries(node: Option<&Node>) -> &[Entry] {
     match node.map(|node| &node.value) {
         Some(Value::Map(entries)) => entries,
@@ -194,8 +199,18 @@ impl<'a> Reader<'a> {
             return;
         };
         let mut vibration_max = 1;
+        let mut offset_minutes = None;
         for (name, value) in &properties {
             match &**name {
+                "epoch-utc-offset" if kind == "SNOWFLAKE" => {
+                    offset_minutes = utc_offset_minutes(value);
+                    if offset_minutes.is_none() {
+                        self.fail(
+                            entry.line,
+                            format!("{place}: {name} must be an offset such as '+09:00'"),
+                        );
+                    }
+                }
                 "max-vibration-offset" if kind == "SNOWFLAKE" => {
                     match value.parse().ok().filter(|&value: &u16| value < 4096) {
                         Some(value) => vibration_max = value,
@@ -218,7 +233,10 @@ impl<'a> Reader<'a> {
             }
         }
         let generator = match &*kind {
-            "SNOWFLAKE" => Generator::Snowflake { vibration_max },
+            "SNOWFLAKE" => Generator::Snowflake {
+                vibration_max,
+                offset_minutes,
+            },
             "UUID" => Generator::Uuid,
             #[cfg(test)]
             "REWRITE.FIXTURE" => Generator::Fixed(1),
@@ -310,7 +328,10 @@ impl<'a> Reader<'a> {
         let name = of("keyGeneratorName").map(str::to_lowercase);
         // The default generator is SNOWFLAKE.
         let generator = match &name {
-            None => Some(Generator::Snowflake { vibration_max: 1 }),
+            None => Some(Generator::Snowflake {
+                vibration_max: 1,
+                offset_minutes: None,
+            }),
             Some(name) => self.generators.get(name).copied(),
         };
         match generator {
@@ -344,6 +365,18 @@ impl<'a> Reader<'a> {
         !names.is_empty()
     }
 
+    fn exact_key(&mut self, table: &Entry) -> Option<bool> {
+        let node = table.node.get("exactShardingKey")?;
+        let value = text(node).and_then(|value| value.parse().ok());
+        if value.is_none() {
+            self.fail(
+                node.line,
+                format!("{}: exactShardingKey must be true or false", table.key),
+            );
+        }
+        value
+    }
+
     fn table(&mut self, rule: &Node, entry: &Entry) {
         let (place, node) = (format!("tables.{}", entry.key), &entry.node);
         let keys = [
@@ -353,6 +386,7 @@ impl<'a> Reader<'a> {
             "tableStrategy",
             "keyGenerateStrategy",
             "auditStrategy",
+            "exactShardingKey",
         ];
         self.known(node, &place, &keys);
         let names = match node.get("actualDataNodes").and_then(text) {
@@ -394,6 +428,7 @@ impl<'a> Reader<'a> {
             "shardingStrategy",
             "keyGenerateStrategy",
             "auditStrategy",
+            "exactShardingKey",
         ];
         self.known(node, &place, &keys);
         let sources = match node.get("actualDataSources").and_then(text) {
@@ -465,6 +500,7 @@ impl<'a> Reader<'a> {
         }
         let key = self.key(rule, entry.node.get("keyGenerateStrategy"), place);
         let needs_key = self.needs_key(rule, entry.node.get("auditStrategy"), place);
+        let has_exact_key = self.exact_key(entry);
         let sources: Vec<Arc<str>> = nodes
             .iter()
             .map(|node| self.rules.sources[node.source].clone())
@@ -483,6 +519,7 @@ impl<'a> Reader<'a> {
             is_auto,
             key,
             needs_key,
+            has_exact_key,
         });
     }
 

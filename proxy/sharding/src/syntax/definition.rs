@@ -32,6 +32,7 @@ impl Parser<'_> {
             is_view: false,
             is_temporary: self.takes("TEMPORARY"),
             other: None,
+            template: None,
         };
         while self.takes_any(&[
             "UNIQUE",
@@ -76,7 +77,7 @@ impl Parser<'_> {
     }
 
     /// Skips `IF EXISTS` or `IF NOT EXISTS`.
-    fn condition_on_existence(&mut self) -> Result<(), Rejection> {
+    pub(super) fn condition_on_existence(&mut self) -> Result<(), Rejection> {
         if self.takes("IF") {
             self.takes("NOT");
             self.needs("EXISTS")?;
@@ -119,10 +120,11 @@ impl Parser<'_> {
                 }
             } else if lexed.is(at, "REFERENCES") {
                 definition.references.push(self.table_name()?);
+            } else if lexed.is(at, "LIKE") && at <= definition.tables[0].name + 2 {
+                // Elsewhere, LIKE is the operator in a CHECK constraint.
+                definition.template = Some(self.table_name()?);
             } else if lexed.is_any(at, &["SELECT", "EXCHANGE"])
-            || lexed.is(at, "RENAME") && !self.is("COLUMN")
-            // Elsewhere, LIKE is the operator in a CHECK constraint.
-            || lexed.is(at, "LIKE") && at <= definition.tables[0].name + 2
+                || lexed.is(at, "RENAME") && !self.is("COLUMN")
             {
                 definition.other = definition.other.or(Some(at));
             }

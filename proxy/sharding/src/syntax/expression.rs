@@ -423,25 +423,31 @@ impl Parser<'_> {
     }
 
     /// Parses a window specification after its opening parenthesis. The frame is skipped.
-    fn window(&mut self, call: &mut Call) -> Result<(), Rejection> {
+    /// Appends its expressions to `values`, and returns the indexes of those in PARTITION BY.
+    pub(super) fn window(
+        &mut self,
+        values: &mut Vec<Expression>,
+    ) -> Result<std::ops::Range<usize>, Rejection> {
         let is_clause = self
             .lexed
             .is_any(self.at, &["PARTITION", "ORDER", "ROWS", "RANGE", ")"]);
         if !is_clause {
             self.name()?;
         }
+
+        let mut partition = 0..0;
         for clause in ["PARTITION", "ORDER"] {
-            let first = call.arguments.len();
+            let first = values.len();
             if self.takes(clause) {
                 self.needs("BY")?;
-                call.arguments
-                    .extend(self.order()?.into_iter().map(|order| order.value));
+                values.extend(self.order()?.into_iter().map(|order| order.value));
             }
             if clause == "PARTITION" {
-                call.partition = first..call.arguments.len();
+                partition = first..values.len();
             }
         }
-        self.skip_parentheses()
+        self.skip_parentheses()?;
+        Ok(partition)
     }
 
     fn call(&mut self, from: usize) -> Result<Expression, Rejection> {
@@ -500,7 +506,7 @@ impl Parser<'_> {
         if self.takes("OVER") {
             call.window = true;
             if self.takes("(") {
-                self.window(&mut call)?;
+                call.partition = self.window(&mut call.arguments)?;
             } else {
                 self.name()?;
             }

@@ -2,6 +2,7 @@
 //! differ only in their literals.
 
 mod aggregate;
+mod clauses;
 mod definition;
 mod expression;
 mod query;
@@ -13,6 +14,7 @@ use crate::Rejection;
 use crate::lexer::{Kind, Lexed};
 
 pub(crate) use aggregate::{has_aggregate, has_distinct_aggregate, has_window};
+pub(crate) use clauses::{Clause, ForeignKey, renamed_tables};
 pub(crate) use session::command;
 pub(crate) use tree::*;
 

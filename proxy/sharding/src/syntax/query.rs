@@ -159,6 +159,7 @@ impl Parser<'_> {
         if self.takes("FROM") {
             select.from = Some(self.sources()?);
         }
+        select.condition_at = self.at;
         if self.takes("WHERE") {
             select.condition = Some(self.expression()?);
         }
@@ -182,7 +183,7 @@ impl Parser<'_> {
             self.name()?;
             self.needs("AS")?;
             self.needs("(")?;
-            self.skip_parentheses()?;
+            self.window(&mut select.window_values)?;
         }
         select.end = self.at;
         Ok(select)

@@ -73,6 +73,8 @@ pub(crate) struct Select {
     /// First token after an INTO that precedes FROM.
     pub into: Option<At>,
     pub from: Option<Source>,
+    /// Index of the token before which a WHERE clause belongs.
+    pub condition_at: At,
     pub condition: Option<Expression>,
     pub group: Vec<Order>,
     /// Tokens of the GROUP BY clause.
@@ -81,6 +83,8 @@ pub(crate) struct Select {
     pub having: Option<Expression>,
     pub having_span: Span,
     pub windows: bool,
+    /// The expressions of the WINDOW clause.
+    pub window_values: Vec<Expression>,
     /// Index of the token after the last clause of this SELECT, before any ORDER BY or LIMIT.
     pub end: At,
 }
@@ -257,7 +261,9 @@ pub(crate) struct Update {
 pub(crate) struct Filter {
     pub condition: Option<Expression>,
     pub order: Vec<Order>,
-    pub has_limit: bool,
+    pub limit: Option<Limit>,
+    /// Tokens of all three clauses.
+    pub span: Span,
 }
 
 #[derive(Clone, Debug)]
@@ -265,6 +271,7 @@ pub(crate) struct Delete {
     /// Target tables of a multi-table `DELETE a, b FROM ..`.
     pub targets: Vec<TableName>,
     pub source: Source,
+    pub source_span: Span,
     pub filter: Filter,
     pub returning: Option<Vec<Expression>>,
 }
@@ -280,8 +287,10 @@ pub(crate) struct Definition {
     pub names: Vec<(At, NameUse)>,
     pub is_view: bool,
     pub is_temporary: bool,
-    /// First keyword that copies rows or columns from another table, or renames a table.
+    /// First keyword that copies rows from another table, or renames a table.
     pub other: Option<At>,
+    /// The table whose definition CREATE TABLE .. LIKE copies.
+    pub template: Option<TableName>,
 }
 
 /// The role of an index or constraint name in DDL.

@@ -132,6 +132,7 @@ impl Parser<'_> {
     }
 
     fn filter(&mut self) -> Result<Filter, Rejection> {
+        let from = self.at;
         let condition = if self.takes("WHERE") {
             Some(self.expression()?)
         } else {
@@ -145,7 +146,8 @@ impl Parser<'_> {
         Ok(Filter {
             condition,
             order,
-            has_limit: self.limit()?.is_some(),
+            limit: self.limit()?,
+            span: self.span(from),
         })
     }
 
@@ -165,7 +167,9 @@ impl Parser<'_> {
             }
             self.needs("FROM")?;
         }
+        let from = self.at;
         let source = self.sources()?;
+        let source_span = self.span(from);
         // The form `DELETE FROM a USING a JOIN b` is not supported.
         if self.is("USING") {
             return Err(self.unexpected());
@@ -175,6 +179,7 @@ impl Parser<'_> {
         Ok(Delete {
             targets,
             source,
+            source_span,
             filter,
             returning,
         })

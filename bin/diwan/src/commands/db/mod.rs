@@ -114,6 +114,11 @@ fn run(arguments: &Db) -> Result<ExitCode, Error> {
     problems.iter().for_each(|problem| eprintln!("{problem}"));
     if arguments.action.is_some() {
         print_users(&settings);
+        for database in &settings.databases {
+            for suggestion in database.rules.suggestions() {
+                println!("suggestion for {}: {suggestion}", database.name);
+            }
+        }
         let has_warnings = problems
             .iter()
             .any(|problem| problem.severity > Severity::Note);

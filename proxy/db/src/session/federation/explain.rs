@@ -112,6 +112,12 @@ impl Session {
                                 format!(" AND {} IN ({})", keys.column, keys.query).into_bytes(),
                             );
                         }
+                        if let FragmentRows::Table {
+                            page: Some(page), ..
+                        } = &fragment.rows
+                        {
+                            query.sql.extend(page);
+                        }
                         (sources, query.sql)
                     }
                 };

@@ -7,12 +7,16 @@ use diwan_mysql::ServerError;
 use diwan_sharding::{CatalogRead, CatalogRows, Federation, FragmentRows, JoinKeys, Part};
 
 use super::{Failure, Logical, Scratch};
+use crate::backend::Variables;
 use crate::cluster::Database;
 use crate::session::client::Sink;
 use crate::session::{CommandError, Session};
 
 /// Number of join keys in one query for a fragment.
 const BATCH_KEYS: usize = 10_000;
+
+const USE_UTC: &str = "SET @diwan_zone = @@time_zone, time_zone = '+00:00'";
+const RESTORE_TIME_ZONE: &str = "SET time_zone = @diwan_zone";
 
 /// One query on `information_schema`: its logical database, its index among the queries of that
 /// database, and its data source.
@@ -32,6 +36,14 @@ impl Session {
         federation: &Federation,
         statement: &Logical,
     ) -> Result<Box<Scratch>, Failure> {
+        let own = self.use_utf8_results();
+        let outcome = self.load_all(scratch, federation, statement).await;
+        self.variables = own;
+        outcome
+    }
+
+    /// Makes the servers send text as utf8mb4, and returns the variables to restore afterwards.
+    pub(super) fn use_utf8_results(&mut self) -> Arc<Variables> {
         const RESULTS: &str = "character_set_results";
         let mut own = self.variables.clone();
         let current = own.system(RESULTS).map(<[u8]>::to_vec);
@@ -40,15 +52,15 @@ impl Session {
             .map_or(!is_utf8mb4(self.kind.charset), |name| name != b"'utf8mb4'")
         {
             self.variables = Arc::new(own.with(RESULTS, "'utf8mb4'"));
+            // MariaDB accepts the ID of a collation only if it is the default of its character set.
+            let login_value = match own.system("character_set_client") {
+                None if self.cluster.dialect.is_mariadb => "@@character_set_client".to_owned(),
+                _ => self.kind.charset.to_string(),
+            };
             // With an explicit value, a connection can return to it inside a transaction.
-            own = Arc::new(own.with(
-                RESULTS,
-                current.unwrap_or_else(|| self.kind.charset.to_string().into_bytes()),
-            ));
+            own = Arc::new(own.with(RESULTS, current.unwrap_or_else(|| login_value.into_bytes())));
         }
-        let outcome = self.load_all(scratch, federation, statement).await;
-        self.variables = own;
-        outcome
+        own
     }
 
     async fn load_all(
@@ -58,26 +70,37 @@ impl Session {
         statement: &Logical,
     ) -> Result<Box<Scratch>, Failure> {
         for fragment in &federation.fragments {
-            scratch.begin_table(
-                &fragment.table,
-                matches!(fragment.rows, FragmentRows::Subquery(_)),
-            );
+            scratch.begin_table(fragment);
             match &fragment.rows {
                 FragmentRows::Subquery(query) => {
-                    scratch = self.copy_rows(scratch, &statement.derived(query)).await?
+                    scratch = self.copy_rows(scratch, &statement.derived(query)).await?;
+                    scratch.check_local_times(&fragment.table).await?;
                 }
-                FragmentRows::Table { query, keys } => {
-                    for condition in key_conditions(&mut scratch, keys.as_ref()).await? {
-                        let mut batch = statement.derived(query);
+                FragmentRows::Table {
+                    query,
+                    keys,
+                    page,
+                    has_timestamps,
+                    ..
+                } => {
+                    let conditions = key_conditions(&mut scratch, keys.as_ref()).await?;
+                    if *has_timestamps {
+                        scratch.configure(USE_UTC).await?;
+                    }
+
+                    for condition in conditions {
                         // One more row than the budget allows is enough to exceed it.
-                        batch.sql.extend(
-                            format!(
-                                "{condition} LIMIT {}",
-                                scratch.rows_left().saturating_add(1)
-                            )
-                            .into_bytes(),
-                        );
+                        let limit = format!(" LIMIT {}", scratch.rows_left().saturating_add(1));
+                        let mut batch = statement.derived(query);
+                        batch.sql.extend(condition.bytes());
+                        batch
+                            .sql
+                            .extend(page.as_deref().unwrap_or(limit.as_bytes()));
                         scratch = self.copy_rows(scratch, &batch).await?;
+                    }
+
+                    if *has_timestamps {
+                        scratch.configure(RESTORE_TIME_ZONE).await?;
                     }
                 }
                 FragmentRows::Catalog(read) => {

@@ -5,9 +5,11 @@
 //! temporary tables are on a separate connection, which is closed unless the query succeeds. The
 //! server then drops them, as it does if the proxy is killed.
 
+mod clock;
 mod explain;
 mod fragments;
 mod scratch;
+mod writes;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,6 +20,7 @@ use diwan_sharding::{
 };
 
 use super::client::Ending;
+use super::cursor::Cursor;
 use super::parameters::{arguments, value_of};
 use super::statement::{Interruption, found_rows, relay, send};
 use super::{CommandError, Session};
@@ -27,6 +30,9 @@ pub(crate) use scratch::Scratch;
 
 /// Maximum number of subqueries of one statement that are run in advance.
 const SUBQUERIES_MAX: usize = 32;
+
+/// Maximum size of the literals that replace one subquery, in bytes.
+const LITERALS_BYTES_MAX: usize = 4 << 20;
 
 /// A statement with logical names, and its parameters.
 struct Logical {
@@ -61,9 +67,34 @@ impl<T: Into<CommandError>> From<T> for Failure {
     }
 }
 
+/// Returns the statement of a subquery with these rows in its place. The inner error means that
+/// the rows are unsuitable.
+async fn substitute_rows(
+    subquery: &Subquery,
+    mut cursor: Box<Cursor>,
+) -> Result<Result<Written, Rejection>, CommandError> {
+    let literals = RowLiterals::new(&cursor.columns);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
+
+    while rows.len() <= Subquery::ROWS_MAX
+        && let Some(row) = cursor.next().await?
+    {
+        let values = literals.of_scalars(&row, subquery.accepts_strings)?;
+        bytes += values.iter().map(String::len).sum::<usize>();
+        if bytes > LITERALS_BYTES_MAX {
+            let reason =
+                format!("a subquery across shards returns more than {LITERALS_BYTES_MAX} bytes");
+            return Ok(Err(Rejection::unsupported(reason, "Select fewer rows")));
+        }
+        rows.push(values);
+    }
+    Ok(subquery.substitute(&literals.columns, &rows))
+}
+
 impl Session {
-    /// Runs a statement that the planner or the merger has rejected. Returns `rejection` if the
-    /// statement is not a plain read.
+    /// Runs a statement that the planner or the merger has rejected. Returns `rejection` if
+    /// neither copies nor preceding reads make it possible.
     pub(super) async fn federate(
         &mut self,
         sql: &[u8],
@@ -75,11 +106,44 @@ impl Session {
         } else {
             Format::Text
         };
-        let mut statement = Logical {
+        let statement = Logical {
             sql: sql.to_vec(),
             parameters: parameters.unwrap_or_default().to_vec(),
         };
-        self.read_temporary_tables(sql).await?;
+
+        let had_fixed_time = self.variables.has_fixed_time();
+        let outcome = match self.write_step(&statement)? {
+            Some(step) => Box::pin(self.write_in_steps(statement, step, format)).await,
+            None => Box::pin(self.federate_query(statement, format, rejection)).await,
+        };
+        if !had_fixed_time {
+            self.unfreeze_clock();
+        }
+        outcome
+    }
+
+    /// Runs a query and returns its binary rows instead of sending them to the client.
+    async fn read_rows(
+        &mut self,
+        plan: Plan,
+        sql: &[u8],
+        parameters: &[Parameter],
+    ) -> Result<Box<Cursor>, CommandError> {
+        let previous = self.collect();
+        let outcome = Box::pin(self.run_plan(plan, sql, Some(parameters))).await;
+        let rows = self.collected(previous).await;
+
+        outcome?;
+        Ok(rows?)
+    }
+
+    async fn federate_query(
+        &mut self,
+        mut statement: Logical,
+        format: Format,
+        rejection: ServerError,
+    ) -> Result<(Ending, Done), CommandError> {
+        self.read_temporary_tables(&statement.sql).await?;
         let outcome = async {
             let Some(federation) = self.federation(&statement, true)? else {
                 return Err(rejection.clone().into());
@@ -90,6 +154,7 @@ impl Session {
             if !self.commits_itself && self.transaction.is_none() {
                 self.begin(false, false);
             }
+            self.freeze_clock(&statement.sql).await?;
             if let Some(response) = self.substitute_subqueries(&mut statement, format).await? {
                 return Ok(response);
             }
@@ -193,14 +258,7 @@ impl Session {
         if outcome?.is_err() {
             return Ok(None);
         }
-        let (mut cursor, mut rows) = (cursor?, Vec::new());
-        let literals = RowLiterals::new(&cursor.columns);
-        while rows.len() <= Subquery::ROWS_MAX
-            && let Some(row) = cursor.next().await?
-        {
-            rows.push(literals.of_scalars(&row)?);
-        }
-        Ok(subquery.substitute(&literals.columns, &rows))
+        Ok(substitute_rows(subquery, cursor?).await?.ok())
     }
 
     /// Runs a query on temporary tables. If its plan proves unsuitable, tries one that has no
@@ -244,6 +302,9 @@ impl Session {
         self.cluster.counters.federations.fetch_add(1, Relaxed);
         self.acquire_fragment_sources(federation, statement).await?;
         let source = self.database.primary(&federation.query.source)?;
+        if federation.reads_real_tables {
+            self.check_separate_read(source)?;
+        }
         let backend = self
             .cluster
             .scratch
@@ -268,6 +329,21 @@ impl Session {
             self.cluster.scratch.give(backend);
         }
         Ok(response)
+    }
+
+    /// Verifies that another connection to a data source sees the same tables as the session.
+    fn check_separate_read(&self, source: usize) -> Result<(), Rejection> {
+        let has_changes = self.held.get(&source).is_some_and(|held| {
+            held.branch.is_some() && (held.has_changed || held.backend.has_written())
+        });
+        if !has_changes && !self.has_table_locks() && !self.context.locks_reads {
+            return Ok(());
+        }
+
+        Err(Rejection::unsupported(
+            "in a query across shards, a stored function or a view with a division would read tables without the session's changes and locks",
+            "Read it in a separate statement, or commit first",
+        ))
     }
 
     /// Acquires the connections for all fragments, in data source order and before the connection

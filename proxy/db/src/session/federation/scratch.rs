@@ -2,13 +2,14 @@
 
 use bytes::Bytes;
 use diwan_mysql::{Kind, Malformed, Parameter, ServerError, read_binary_row};
-use diwan_sharding::{Column, Federation, FragmentRows, Part, Value};
+use diwan_sharding::{Column, Federation, Fragment, FragmentRows, Part, Value, json_expression};
 
 use super::Failure;
 use crate::Budget;
 use crate::backend::{Backend, BackendError, ResponseStart, Row};
 use crate::session::parameters::{UNSIGNED, value_of};
 use crate::session::statement::send;
+use crate::session::transaction::identifier;
 
 /// Size at which an INSERT is sent, in bytes.
 const BATCH_BYTES: usize = 256 << 10;
@@ -21,10 +22,16 @@ const KEYS_BYTES_MAX: usize = 4 << 20;
 /// frees their disk space only then.
 const REUSE_BYTES_MAX: u64 = 32 << 20;
 
+/// The amounts by which time zones change their clocks.
+const CLOCK_CHANGES_SECONDS: [i32; 6] = [-7200, -3600, -1800, 1800, 3600, 7200];
+
 const BINARY_COLLATION: u16 = 63;
+const TIMESTAMP: u8 = 7;
 const BIT: u8 = 16;
 const JSON: u8 = 245;
 const DECIMAL: u8 = 246;
+
+const ENUM_FLAG: u16 = 256;
 
 /// The column flags that describe keys and defaults: PRI_KEY, UNIQUE_KEY, MULTIPLE_KEY and
 /// AUTO_INCREMENT.
@@ -91,6 +98,11 @@ impl RowLiterals {
             Value::Double(number) => out.extend_from_slice(format!("{number:e}").as_bytes()),
             Value::Text(digits) if column.kind == DECIMAL => out.extend(digits),
             Value::Text(text) => {
+                if column.kind == JSON
+                    && let Some(expression) = json_expression(&text)
+                {
+                    return out.extend(expression.bytes());
+                }
                 let is_binary = column.collation == BINARY_COLLATION
                     && Kind::is_text(column.kind)
                     && column.kind != JSON;
@@ -99,8 +111,10 @@ impl RowLiterals {
         }
     }
 
-    /// Appends the values of a row, separated by commas.
-    fn write(&self, row: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
+    /// Appends the values of a row, separated by commas. Returns the number of empty ENUM values.
+    /// A server stores them unchanged, but with a warning.
+    fn write(&self, row: &[u8], out: &mut Vec<u8>) -> Result<usize, Malformed> {
+        let mut empty_enums = 0;
         for (at, (column, value)) in self
             .columns
             .iter()
@@ -111,15 +125,26 @@ impl RowLiterals {
                 out.push(b',');
             }
             Self::write_value(column, &value, out);
+            empty_enums += usize::from(
+                column.flags & ENUM_FLAG != 0 && value_of(&value) == Value::Text(Vec::new()),
+            );
         }
-        Ok(())
+        Ok(empty_enums)
     }
 
-    /// Returns the literals of a row's numbers and times. Other values yield an empty string.
-    pub(super) fn of_scalars(&self, row: &[u8]) -> Result<Vec<String>, Malformed> {
+    /// Returns the literals of a row's values. Strings are left empty unless they are requested.
+    pub(super) fn of_scalars(
+        &self,
+        row: &[u8],
+        with_strings: bool,
+    ) -> Result<Vec<String>, Malformed> {
         let literal = |(column, value): (&Column, Parameter)| {
             let mut out = Vec::new();
-            if !Kind::is_text(column.kind) || column.kind == DECIMAL || value.value.is_none() {
+            if with_strings
+                || !Kind::is_text(column.kind)
+                || column.kind == DECIMAL
+                || value.value.is_none()
+            {
                 Self::write_value(column, &value, &mut out);
             }
             String::from_utf8_lossy(&out).into_owned()
@@ -146,8 +171,10 @@ pub(crate) struct Scratch {
     is_subquery: bool,
     literals: RowLiterals,
     batch: Vec<u8>,
-    /// Whether the response to the previous INSERT is outstanding.
-    is_inserting: bool,
+    /// Number of harmless warnings that the batch may cause.
+    batch_warnings: usize,
+    /// Number of harmless warnings of the previous INSERT, while its response is outstanding.
+    pending_warnings: Option<usize>,
     /// The first failure. Later rows are discarded, so that the shards' connections stay usable.
     failure: Option<Failure>,
 }
@@ -163,7 +190,8 @@ impl Scratch {
             is_subquery: false,
             literals: RowLiterals::default(),
             batch: Vec::new(),
-            is_inserting: false,
+            batch_warnings: 0,
+            pending_warnings: None,
             failure: None,
         }
     }
@@ -231,8 +259,52 @@ impl Scratch {
     }
 
     /// Directs the following rows to a table.
-    pub(super) fn begin_table(&mut self, table: &str, is_subquery: bool) {
-        (self.insert, self.is_subquery) = (format!("INSERT INTO {table} VALUES "), is_subquery);
+    pub(super) fn begin_table(&mut self, fragment: &Fragment) {
+        let table = &fragment.table;
+        self.is_subquery = matches!(fragment.rows, FragmentRows::Subquery(_));
+        self.insert = match &fragment.rows {
+            FragmentRows::Table { columns, .. } => {
+                format!("INSERT INTO {table} ({columns}) VALUES ")
+            }
+            _ => format!("INSERT INTO {table} VALUES "),
+        };
+    }
+
+    pub(super) async fn configure(&mut self, sql: &str) -> Result<(), ServerError> {
+        self.backend
+            .control(&[sql])
+            .await
+            .map_err(|error| error.to_client())
+    }
+
+    /// Verifies that no TIMESTAMP in the result of a subquery has a local time that occurs twice.
+    /// Otherwise the tables of the subquery must be copied, which happens in UTC.
+    pub(super) async fn check_local_times(&mut self, table: &str) -> Result<(), Failure> {
+        for column in self
+            .literals
+            .columns
+            .iter()
+            .filter(|column| column.kind == TIMESTAMP)
+        {
+            let name = String::from_utf8_lossy(&identifier(&column.name)).into_owned();
+            let shifted = CLOCK_CHANGES_SECONDS
+                .map(|shift| format!("CONCAT(FROM_UNIXTIME(UNIX_TIMESTAMP({name}) + {shift}))"));
+            let sql = format!(
+                "SELECT 1 FROM {table} WHERE CONCAT({name}) IN ({}) LIMIT 1",
+                shifted.join(", ")
+            );
+
+            let rows = self
+                .backend
+                .rows(sql.as_bytes())
+                .await
+                .map_err(|error| Failure::Plan(error.to_client()))?;
+            if !rows.is_empty() {
+                let text = "a subquery returns a TIMESTAMP whose local time is ambiguous";
+                return Err(Failure::Plan(ServerError::new(1235, b"42000", text)));
+            }
+        }
+        Ok(())
     }
 
     /// Sets the column definitions of the following rows.
@@ -296,14 +368,14 @@ impl Scratch {
                 out.push(b',');
             }
             out.pop();
-            Ok(())
+            Ok(0)
         };
         self.add(write).await;
     }
 
     async fn add(
         &mut self,
-        write: impl FnOnce(&RowLiterals, &mut Vec<u8>) -> Result<(), Malformed>,
+        write: impl FnOnce(&RowLiterals, &mut Vec<u8>) -> Result<usize, Malformed>,
     ) -> bool {
         if self.failure.is_some() {
             return false;
@@ -315,9 +387,10 @@ impl Scratch {
         };
         self.batch.extend_from_slice(start);
         self.batch.push(b'(');
-        self.failure = write(&self.literals, &mut self.batch)
-            .err()
-            .map(Failure::from);
+        match write(&self.literals, &mut self.batch) {
+            Ok(warnings) => self.batch_warnings += warnings,
+            Err(error) => self.failure = Some(error.into()),
+        }
         self.batch.push(b')');
         self.new_rows += 1;
         let is_full = self.batch.len() >= BATCH_BYTES && self.failure.is_none();
@@ -330,9 +403,9 @@ impl Scratch {
     /// Sends the current batch after the previous one has finished. The server then inserts it
     /// while the proxy reads further rows.
     async fn flush(&mut self) -> Result<(), Failure> {
-        if std::mem::take(&mut self.is_inserting) {
+        if let Some(harmless) = self.pending_warnings.take() {
             match self.backend.finish().await {
-                Ok(done) if done.warnings == 0 => {}
+                Ok(done) if usize::from(done.warnings) <= harmless => {}
                 // The columns of the shards differ from those of the temporary table.
                 Ok(_) => {
                     return Err(Failure::Plan(ServerError::new(
@@ -353,7 +426,7 @@ impl Scratch {
                 .await
                 .map_err(|error| error.to_client())?;
             self.batch.clear();
-            self.is_inserting = true;
+            self.pending_warnings = Some(std::mem::take(&mut self.batch_warnings));
         }
         Ok(())
     }

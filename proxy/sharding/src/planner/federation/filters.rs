@@ -1,46 +1,10 @@
 //! The conditions and join keys with which the shards can reduce the rows of a table.
 
 use super::Analysis;
-use crate::lexer::Kind;
+use super::portable::portable_columns;
 use crate::names::Scope;
 use crate::schema::{self, Class};
 use crate::syntax::{Column, Comparison, Expression, ExpressionKind};
-
-/// Functions that every server has, and whose result depends only on their arguments.
-const PURE_FUNCTIONS: [&str; 32] = [
-    "ABS",
-    "CAST",
-    "CHAR_LENGTH",
-    "COALESCE",
-    "CONCAT",
-    "DATE",
-    "DATE_ADD",
-    "DATE_FORMAT",
-    "DATE_SUB",
-    "DATEDIFF",
-    "DAY",
-    "FIND_IN_SET",
-    "FLOOR",
-    "IF",
-    "IFNULL",
-    "INSTR",
-    "JSON_CONTAINS",
-    "JSON_EXTRACT",
-    "JSON_UNQUOTE",
-    "LEFT",
-    "LENGTH",
-    "LOWER",
-    "MOD",
-    "MONTH",
-    "REPLACE",
-    "RIGHT",
-    "ROUND",
-    "SUBSTR",
-    "SUBSTRING",
-    "TRIM",
-    "UPPER",
-    "YEAR",
-];
 
 /// A member and the lower-case name of one of its columns.
 pub(super) type MemberColumn = (usize, String);
@@ -63,16 +27,16 @@ pub(super) struct Filters<'s> {
     pub compared: Vec<MemberColumn>,
 }
 
-fn conjuncts<'s>(condition: &'s Expression, all: &mut Vec<&'s Expression>) {
+pub(super) fn conjuncts(condition: &Expression) -> Vec<&Expression> {
     match &condition.kind {
-        ExpressionKind::And(items) => items.iter().for_each(|item| conjuncts(item, all)),
-        _ => all.push(condition),
+        ExpressionKind::And(items) => items.iter().flat_map(conjuncts).collect(),
+        _ => vec![condition],
     }
 }
 
 /// Returns whether a literal of one column's value compares with the other column as the two
 /// columns compare with each other.
-fn are_alike(one: &schema::Column, other: &schema::Column) -> bool {
+pub(super) fn are_alike(one: &schema::Column, other: &schema::Column) -> bool {
     let is_exact_number =
         |class: &Class| matches!(class, Class::Integer { .. } | Class::Decimal(_));
     match (&one.class, &other.class) {
@@ -90,44 +54,43 @@ fn are_alike(one: &schema::Column, other: &schema::Column) -> bool {
 
 impl<'s> Analysis<'_, 's> {
     /// Resolves a column only if no other member could provide it.
-    fn resolve(&self, block: usize, column: &Column) -> Option<MemberColumn> {
+    pub(super) fn resolve(&self, block: usize, column: &Column) -> Option<MemberColumn> {
         let names = &self.names;
         let (member, name) = names.column(block, column)?;
-        let neighbours = (0..names.members.len())
-            .filter(|&at| names.members[at].block == names.members[member].block);
-        let providers = neighbours.filter(|&at| names.has_column(at, &name) != Some(false));
-        let is_unique = column.table.is_some() || providers.count() == 1;
-        (is_unique && names.has_column(member, &name) == Some(true)).then_some((member, name))
+        let mut others = names
+            .members_of(names.members[member].block)
+            .filter(|&other| other != member && names.has_column(other, &name) != Some(false));
+
+        // USING merges two columns into the left one, unless it belongs to a RIGHT JOIN.
+        let is_merged = |other: usize| {
+            !names.members[member].nullable
+                && self
+                    .trace
+                    .shared_columns
+                    .iter()
+                    .any(|shared| shared.name == name && shared.members == [member, other])
+        };
+        let is_unique = column.table.is_some() || others.all(is_merged);
+        let exists = names
+            .has_column(member, &name)
+            .unwrap_or_else(|| self.provides(member, &name));
+        (is_unique && exists).then_some((member, name))
     }
 
     /// Returns whether a shard can evaluate an expression with the columns of `member` alone. Sets
     /// `member` if it is `None`.
-    fn is_local(&self, value: &Expression, block: usize, member: &mut Option<usize>) -> bool {
-        let lexed = self.request.lexed;
-        let is_allowed = match &value.kind {
-            ExpressionKind::Column(column) => self
-                .resolve(block, column)
-                .is_some_and(|(found, _)| *member.get_or_insert(found) == found),
-            ExpressionKind::Call(call) => {
-                lexed.is_any(call.name, &PURE_FUNCTIONS)
-                    && !lexed.is(call.name.saturating_sub(1), ".")
-            }
-            ExpressionKind::Query(_) | ExpressionKind::Exists(_) | ExpressionKind::InQuery(..) => {
-                false
-            }
-            ExpressionKind::Other(items) if items.is_empty() => !(value.span.from..value.span.to)
-                .any(|at| {
-                    matches!(
-                        lexed.kind(at),
-                        Some(Kind::UserVariable | Kind::SystemVariable)
-                    )
-                }),
-            _ => true,
-        };
-        is_allowed
-            && value
-                .children()
-                .all(|child| self.is_local(child, block, member))
+    pub(super) fn is_local(
+        &self,
+        value: &Expression,
+        block: usize,
+        member: &mut Option<usize>,
+    ) -> bool {
+        portable_columns(self.request.lexed, value, &["MATCH"]).is_some_and(|columns| {
+            columns.into_iter().all(|column| {
+                self.resolve(block, column)
+                    .is_some_and(|(found, _)| *member.get_or_insert(found) == found)
+            })
+        })
     }
 
     /// Returns whether a condition on one member cannot be true if all its columns are NULL.
@@ -137,6 +100,7 @@ impl<'s> Analysis<'_, 's> {
             ExpressionKind::Compare(comparison, sides) => {
                 *comparison != Comparison::Same && sides.iter().any(is_column)
             }
+            ExpressionKind::Call(_) => self.names.is_search(condition),
             ExpressionKind::In(items) => is_column(&items[0]),
             ExpressionKind::Between(sides) => is_column(&sides[0]),
             ExpressionKind::And(items) => items.iter().any(|item| self.rejects_null(item)),
@@ -166,9 +130,7 @@ impl<'s> Analysis<'_, 's> {
     pub(super) fn filters(&self) -> Filters<'s> {
         let mut filters = Filters::default();
         for &(block, condition, scope) in &self.trace.conditions {
-            let mut all = Vec::new();
-            conjuncts(condition, &mut all);
-            for condition in all {
+            for condition in conjuncts(condition) {
                 let mut member = None;
                 if !self.is_local(condition, block, &mut member) {
                     self.add_compared(condition, block, &mut filters.compared);
@@ -181,6 +143,15 @@ impl<'s> Analysis<'_, 's> {
                     filters.conditions.push((member, condition));
                 }
             }
+        }
+
+        for shared in &self.trace.shared_columns {
+            let block = self.names.members[shared.members[0]].block;
+            let columns = shared.members.map(|member| (member, shared.name.clone()));
+            filters.compared.extend(columns.clone());
+            filters
+                .edges
+                .extend(self.equality_edges(columns, block, shared.scope));
         }
         filters
     }
@@ -226,14 +197,26 @@ impl<'s> Analysis<'_, 's> {
         else {
             return None;
         };
-        let (one, other) = (self.resolve(block, one)?, self.resolve(block, other)?);
-        let definitions = [&one, &other].map(|(member, name)| self.names.definition(*member, name));
+        let columns = [self.resolve(block, one)?, self.resolve(block, other)?];
+        Some(self.equality_edges(columns, block, scope))
+    }
+
+    fn equality_edges(
+        &self,
+        [one, other]: [MemberColumn; 2],
+        block: usize,
+        scope: Scope,
+    ) -> [Edge; 2] {
+        let definitions = [&one, &other].map(|column| {
+            let (member, name) = self.base_column(column.clone());
+            self.names.definition(member, &name)
+        });
         let is_usable = matches!(definitions, [Some(one), Some(other)] if are_alike(one, other));
         let edge = |own: &MemberColumn, other: &MemberColumn| Edge {
             reduces: is_usable && self.may_reduce(own.0, block, scope, true),
-            own: own.clone(),
-            other: other.clone(),
+            own: self.base_column(own.clone()),
+            other: self.base_column(other.clone()),
         };
-        Some([edge(&one, &other), edge(&other, &one)])
+        [edge(&one, &other), edge(&other, &one)]
     }
 }

@@ -11,17 +11,29 @@
 //! - Every other occurrence of a table becomes one fragment, with the columns that the query names.
 //!   `filters.rs` finds the conditions and join keys that reduce its rows. The query keeps those
 //!   conditions, so a fragment may contain more rows than are needed.
+//! - `derived.rs` first moves conditions and limits into derived tables, and `pages.rs` applies a
+//!   LIMIT to the first table of a join.
+//! - A write never runs on copies. `writes.rs` plans the reads after which the shards can run it.
 
+mod columns;
+mod derived;
 mod filters;
+mod json;
+mod pages;
+mod portable;
 mod subquery;
 mod tables;
+mod writes;
 
 use super::{Planner, Request};
-use crate::names::{MemberKind, Names, Role, Trace};
+use crate::names::{MemberKind, Names, Role, TableLocation, Trace};
 use crate::rewrite::{Bit, Edit, Rewriter, Written};
+use crate::schema::FunctionEffect;
 use crate::syntax::{Query, Span, Statement};
 use crate::{Argument, CatalogRead, Context, FoundRows, Part, Rejection, Value};
+pub use json::json_expression;
 pub use subquery::Subquery;
+pub use writes::{LimitedWrite, WriteStep};
 
 /// Maximum number of temporary tables of one query, which is also MySQL's limit for a join.
 const FRAGMENTS_MAX: usize = 61;
@@ -43,6 +55,9 @@ pub struct Federation {
     pub found_rows: FoundRows,
     /// Whether the query assigns user variables.
     pub sets_variables: bool,
+    /// Whether the query also reads real tables, through a stored function or a view. It cannot see
+    /// the session's uncommitted changes in those.
+    pub reads_real_tables: bool,
     /// Whether the client wants the plan instead of the result.
     pub explains: bool,
 }
@@ -72,6 +87,12 @@ pub enum FragmentRows {
         query: Written,
         /// The values to which a join restricts one column.
         keys: Option<JoinKeys>,
+        /// The ORDER BY and LIMIT clauses to append, if the query needs only one page of the rows.
+        page: Option<Vec<u8>>,
+        /// The quoted names of the columns that receive the values, separated by commas.
+        columns: String,
+        /// Whether the rows have TIMESTAMP values, which the query returns in UTC.
+        has_timestamps: bool,
     },
     /// Rows of a view of `information_schema`.
     Catalog(CatalogRead),
@@ -128,7 +149,8 @@ impl Planner {
                 None => (sql, parameters.to_vec()),
             };
             let step = self.with_analysis(sql, &values, context, |analysis| {
-                match analysis.expansion()? {
+                analysis.request.reject_side_effects()?;
+                match analysis.expansion()?.or_else(|| analysis.pushed_down()) {
                     Some(expanded) => Ok(Err(expanded)),
                     None => analysis.federation(uses_subqueries).map(Ok),
                 }
@@ -179,8 +201,8 @@ impl Planner {
             names.trace = Some(Trace::default());
             names.query(query, None, Role::Top);
             let trace = names.trace.take().unwrap_or_default();
-            let has_locks =
-                request.effects.takes_lock || trace.queries.iter().any(|(query, _)| query.locks);
+            let has_locks = request.effects.uses_named_lock
+                || trace.queries.iter().any(|(query, _)| query.locks);
             if has_locks || request.effects.sets_last_id || request.hinted_source().is_some() {
                 return Ok(None);
             }
@@ -252,10 +274,11 @@ fn too_many_tables() -> Rejection {
     )
 }
 
-impl Analysis<'_, '_> {
+impl Request<'_> {
     /// Returns the start of a statement that has the client's routing hints.
     fn hinted(&self) -> Written {
-        let (lexed, mut written) = (self.request.lexed, Written::default());
+        let lexed = self.lexed;
+        let mut written = Written::default();
         for hint in &lexed.hints {
             written.push(&lexed.sql[hint.clone()]);
         }
@@ -264,11 +287,13 @@ impl Analysis<'_, '_> {
 
     /// Appends the tokens of `span` to `written`, with these edits.
     fn copy(&self, span: Span, edits: Vec<Edit>, written: &mut Written) {
-        let lexed = self.request.lexed;
+        let lexed = self.lexed;
         let rewriter = Rewriter::new(lexed, Vec::new(), edits);
         rewriter.write_range(lexed.bytes(span.from, span.to), &|_| None, written);
     }
+}
 
+impl Analysis<'_, '_> {
     /// Gives one reference to a common table expression its own copy of the definition, if it has
     /// several. MySQL cannot open a temporary table twice in one query.
     fn expansion(&self) -> Result<Option<Written>, Rejection> {
@@ -307,22 +332,49 @@ impl Analysis<'_, '_> {
             Bit::Text(") ".to_owned()),
         ];
         with.extend((!read.has_alias).then(|| Bit::Copy(name.clone())));
-        let mut written = self.hinted();
+        let mut written = self.request.hinted();
         let whole = Span {
             from: 0,
             to: lexed.tokens.len(),
         };
-        self.copy(whole, vec![Edit { range: name, with }], &mut written);
+        self.request
+            .copy(whole, vec![Edit { range: name, with }], &mut written);
         Ok(Some(written))
+    }
+
+    /// Returns the data source of the views that cannot be copied, if the query has any.
+    fn required_source(&self) -> Result<Option<usize>, Rejection> {
+        let mut required = None;
+        for (member, own) in self.names.members.iter().enumerate() {
+            if let MemberKind::Table {
+                place: TableLocation::Single(source),
+                ..
+            } = own.kind
+                && self.uses_quotient(member)
+                && *required.get_or_insert(source) != source
+            {
+                return Err(Rejection::unsupported(
+                    "the query computes with quotients from views in different data sources, which a copy would round",
+                    "Divide in the query instead of the views",
+                ));
+            }
+        }
+        Ok(required)
     }
 
     fn federation(&self, uses_subqueries: bool) -> Result<Federation, Rejection> {
         let (request, lexed) = (self.request, self.request.lexed);
         let whole = lexed.bytes(self.query.span.from, self.query.span.to);
-        let described = request.on_any_shard(self.query, whole, None)?;
+        let required = self.required_source()?;
+        let described = request.on_any_shard(self.query, whole, required)?;
         let source = described
             .as_ref()
-            .map_or(request.rules.default_source, |(source, _)| *source);
+            .map(|(source, _)| *source)
+            .or(required)
+            .or(request.function_source())
+            .unwrap_or(request.rules.default_source);
+        request.require_functions(&request.rules.sources[source])?;
+
         let (mut fragments, mut edits) = (Vec::new(), request.session_edits()?);
         // The subqueries that are fragments, each with its table.
         let mut replaced: Vec<(&Query, String)> = Vec::new();
@@ -341,7 +393,7 @@ impl Analysis<'_, '_> {
                 fragments.push(fragment);
             }
         }
-        self.table_fragments(&replaced, &mut fragments, &mut edits)?;
+        self.table_fragments(source, &replaced, &mut fragments, &mut edits)?;
         if fragments.len() > FRAGMENTS_MAX {
             return Err(too_many_tables());
         }
@@ -363,7 +415,7 @@ impl Analysis<'_, '_> {
                 .map(|(_, edit)| edit),
         );
         let mut written = Written::default();
-        self.copy(self.query.span, edits, &mut written);
+        self.request.copy(self.query.span, edits, &mut written);
         let has_temporary = request.context.temporary.is_some();
         Ok(Federation {
             fragments,
@@ -373,6 +425,8 @@ impl Analysis<'_, '_> {
                 .map(|(_, written)| written.sql),
             found_rows: request.found_rows(self.query),
             sets_variables: request.effects.sets_variables,
+            reads_real_tables: required.is_some()
+                || request.effects.function_effect == FunctionEffect::Reads,
             explains: request.explains,
         })
     }

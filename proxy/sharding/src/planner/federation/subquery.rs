@@ -1,10 +1,12 @@
 //! Subqueries that the shards can answer apart from the rest of their query.
 
+use super::filters::are_alike;
 use super::{Analysis, Fragment, FragmentRows};
-use crate::merge::{Column, kind};
+use crate::merge::{Column, ENUM, SET, kind};
 use crate::names::{MemberKind, Role};
-use crate::planner::Planner;
+use crate::planner::{Planner, Request};
 use crate::rewrite::{Bit, Edit, Written};
+use crate::schema;
 use crate::syntax::{Body, ExpressionKind, Query, Select, Span};
 use crate::{Context, Rejection, Value};
 
@@ -21,6 +23,19 @@ enum Usage {
     Average,
     /// A derived table, a branch of a UNION, or the operand of ALL or ANY.
     Table,
+    /// The value of a shard key, which must become a plain literal.
+    Key,
+}
+
+/// The place where a subquery's value is used.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Destination {
+    /// A condition of a query.
+    Query,
+    /// An expression of a write.
+    Write,
+    /// A column in which a write stores the value as it is.
+    Column,
 }
 
 /// An uncorrelated subquery in a condition, whose value can take its place.
@@ -28,8 +43,10 @@ enum Usage {
 pub struct Subquery {
     /// The query to run, with logical names.
     pub query: Written,
-    before: Written,
-    after: Written,
+    /// Whether a string literal behaves like a string that the query returns.
+    pub accepts_strings: bool,
+    /// The text of the statement around each occurrence of the subquery.
+    surroundings: Vec<Written>,
     usage: Usage,
 }
 
@@ -38,22 +55,63 @@ impl Subquery {
     pub const ROWS_MAX: usize = VALUES_MAX;
 
     /// Returns the whole statement with the subquery's result in its place. `rows` holds the values
-    /// as SQL literals. Returns `None` if no literal behaves like the subquery.
-    pub fn substitute(&self, columns: &[Column], rows: &[Vec<String>]) -> Option<Written> {
-        // A string literal would not have the collation and coercibility of the column.
+    /// as SQL literals.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there are too many rows, or if no literal behaves like the subquery.
+    pub fn substitute(
+        &self,
+        columns: &[Column],
+        rows: &[Vec<String>],
+    ) -> Result<Written, Rejection> {
+        if self.usage == Usage::Scalar && rows.len() > 1 {
+            return Err(Rejection::new(
+                1242,
+                b"21000",
+                "Subquery returns more than 1 row",
+                "",
+            ));
+        }
+        if let Some(text) = self.literals(columns, rows) {
+            return Ok(self.with_text(&text));
+        }
+
+        let reason = if rows.len() > VALUES_MAX {
+            format!("a subquery across shards returns more than {VALUES_MAX} values")
+        } else {
+            "the result of a subquery across shards would compare differently as a list of literals"
+                .to_owned()
+        };
+        Err(Rejection::unsupported(
+            reason,
+            "Read the values in a separate statement",
+        ))
+    }
+
+    fn literals(&self, columns: &[Column], rows: &[Vec<String>]) -> Option<String> {
+        // In general, a string literal would not have the collation and coercibility of the column.
         let prefix = |column: &Column| match column.kind {
-            _ if column.is_number() => Some(""),
+            _ if column.is_number() || self.usage == Usage::Key => Some(""),
             kind::DATE => Some("DATE "),
             kind::DATETIME | kind::TIMESTAMP => Some("TIMESTAMP "),
             _ => None,
         };
         let literal = |row: &Vec<String>| match (&row[..], columns) {
             ([value], [_]) if value == "NULL" => Some(value.clone()),
+            ([value], [column])
+                if self.accepts_strings
+                    && column.is_string()
+                    && column.flags & (ENUM | SET) == 0 =>
+            {
+                Some(value.clone())
+            }
             ([value], [column]) if !value.contains("-00") => {
                 Some(format!("{}{value}", prefix(column)?))
             }
             _ => None,
         };
+
         let text = match (self.usage, rows) {
             (Usage::Exists, []) => "SELECT 1 FROM DUAL WHERE FALSE".to_owned(),
             (Usage::Exists, _) => "SELECT 1".to_owned(),
@@ -63,7 +121,7 @@ impl Subquery {
             },
             _ if columns.len() != 1 || rows.len() > VALUES_MAX => return None,
             (Usage::In, []) => "SELECT NULL FROM DUAL WHERE FALSE".to_owned(),
-            (Usage::In, _) | (Usage::Scalar, [_]) => rows
+            (Usage::In, _) | (Usage::Scalar | Usage::Key, [_]) => rows
                 .iter()
                 .map(literal)
                 .collect::<Option<Vec<_>>>()?
@@ -71,23 +129,60 @@ impl Subquery {
             (Usage::Scalar, []) => "NULL".to_owned(),
             _ => return None,
         };
-        Some(self.with_text(&text))
+        Some(text)
     }
 
     /// Returns the whole statement with `text` in the place of the subquery.
     pub fn with_text(&self, text: &str) -> Written {
-        let mut written = self.before.clone();
-        written.push(
-            if self.usage == Usage::Exists && !text.starts_with("SELECT") {
-                "SELECT "
-            } else {
-                ""
-            },
-        );
-        written.push(text);
-        written.push(&self.after.sql);
-        written.parameters.extend_from_slice(&self.after.parameters);
+        let separator = match self.usage {
+            Usage::Exists if !text.starts_with("SELECT") => format!("SELECT {text}"),
+            Usage::Key => format!("({text})"),
+            _ => text.to_owned(),
+        };
+
+        let mut written = Written::default();
+        for (index, surrounding) in self.surroundings.iter().enumerate() {
+            if index > 0 {
+                written.push(&separator);
+            }
+            written.push(&surrounding.sql);
+            written
+                .parameters
+                .extend_from_slice(&surrounding.parameters);
+        }
         written
+    }
+}
+
+impl Request<'_> {
+    /// Returns the text of the statement before, between and after these spans.
+    fn surroundings(&self, spans: &[Span]) -> Vec<Written> {
+        let starts = [0].into_iter().chain(spans.iter().map(|span| span.to));
+        let ends = spans
+            .iter()
+            .map(|span| span.from)
+            .chain([self.lexed.tokens.len()]);
+
+        let text = |(from, to)| {
+            let mut written = if from == 0 {
+                self.hinted()
+            } else {
+                Written::default()
+            };
+            self.copy(Span { from, to }, Vec::new(), &mut written);
+            written
+        };
+        starts.zip(ends).map(text).collect()
+    }
+
+    /// Returns a subquery whose value replaces the shard keys in `spans`.
+    pub(super) fn key_subquery(&self, query: Written, spans: &[Span]) -> Subquery {
+        Subquery {
+            query,
+            accepts_strings: true,
+            surroundings: self.surroundings(spans),
+            usage: Usage::Key,
+        }
     }
 }
 
@@ -113,7 +208,7 @@ impl Planner {
                 .take(super::FRAGMENTS_MAX);
             let queries = queries.filter(|(_, role)| *role == Role::Expression);
             Ok(queries
-                .filter_map(|(query, _)| analysis.replaceable(query))
+                .filter_map(|(query, _)| analysis.replaceable(query, Destination::Query))
                 .collect())
         })?;
         Ok(found.unwrap_or_default())
@@ -188,20 +283,25 @@ impl<'s> Analysis<'_, 's> {
     }
 
     /// Returns whether a query's values may have more digits inside a server than in a result.
-    fn has_hidden_digits(&self, query: &Query) -> bool {
+    pub(super) fn has_hidden_digits(&self, query: &Query) -> bool {
         let (lexed, mut tokens) = (self.request.lexed, query.span.from..query.span.to);
         tokens.any(|at| lexed.is(at, "/") || lexed.is(at, "AVG") && lexed.is(at + 1, "("))
     }
 
-    /// Returns a subquery as a statement of its own, if the shards can run it.
+    /// Returns a subquery as a statement of its own.
     fn alone(&self, query: &Query, mut edits: Vec<Edit>, limit: Option<usize>) -> Option<Written> {
         let request = self.request;
         edits.extend(request.session_edits().ok()?);
-        let mut written = self.hinted();
-        self.copy(query.span, edits, &mut written);
+        let mut written = self.request.hinted();
+        self.request.copy(query.span, edits, &mut written);
         if let Some(limit) = limit.filter(|_| query.limit.is_none()) {
             written.push(format!(" LIMIT {limit}"));
         }
+        Some(written)
+    }
+
+    fn runs_on_shards(&self, written: &Written) -> bool {
+        let request = self.request;
         let context = Context {
             select_limit: None,
             ..request.context.clone()
@@ -210,10 +310,78 @@ impl<'s> Analysis<'_, 's> {
             request
                 .planner
                 .plan(&written.sql, &written.values(request.parameters), &context);
-        plan.ok().map(|_| written)
+        plan.is_ok()
     }
 
-    fn replaceable(&self, query: &'s Query) -> Option<Subquery> {
+    /// Returns the definition of the column whose values a block with one select item returns.
+    fn result_column(&self, block: usize) -> Option<&'s schema::Column> {
+        let names = &self.names;
+        let Some(mut value) = names.blocks[block].select?.values().next() else {
+            return self.result_column(names.derived_block(names.only_member(block)?)?);
+        };
+        if let ExpressionKind::Call(call) = &value.kind
+            && names.lexed.is_any(call.name, &["MIN", "MAX"])
+        {
+            value = call.arguments.first()?;
+        }
+
+        match &value.kind {
+            ExpressionKind::Column(column) if !names.lexed.is(value.span.from, "BINARY") => {
+                names.column_definition(block, column)
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns whether a subquery has the type and collation of the column that it is compared with,
+    /// or `None` if one side is not a known column.
+    fn matches_operand(&self, query: &Query) -> Option<bool> {
+        let names = &self.names;
+        let own = names
+            .blocks
+            .iter()
+            .position(|block| block.query.is_some_and(|own| own.span == query.span))?;
+        let mut pending: Vec<_> = self
+            .trace
+            .conditions
+            .iter()
+            .map(|&(block, condition, _)| (block, condition))
+            .collect();
+
+        while let Some((block, value)) = pending.pop() {
+            let operand = match &value.kind {
+                ExpressionKind::InQuery(operand, inner) if inner.span == query.span => {
+                    Some(&**operand)
+                }
+                ExpressionKind::Compare(_, sides) if matches!(&sides[1].kind, ExpressionKind::Query(inner) if inner.span == query.span) => {
+                    Some(&sides[0])
+                }
+                _ => None,
+            };
+            let operand = operand.filter(|operand| {
+                !(operand.span.from..operand.span.to).any(|at| names.lexed.is(at, "BINARY"))
+            });
+            if let Some(ExpressionKind::Column(column)) = operand.map(|operand| &operand.kind) {
+                return Some(are_alike(
+                    names.column_definition(block, column)?,
+                    self.result_column(own)?,
+                ));
+            }
+            pending.extend(
+                value
+                    .children()
+                    .filter(|child| child.span.contains(query.span.from))
+                    .map(|child| (block, child)),
+            );
+        }
+        None
+    }
+
+    pub(super) fn replaceable(
+        &self,
+        query: &'s Query,
+        destination: Destination,
+    ) -> Option<Subquery> {
         let (lexed, span) = (self.request.lexed, query.span);
         // Elsewhere, a literal would change the type of a result column or denote a position.
         let is_in_result = self.names.blocks.iter().any(|block| {
@@ -234,6 +402,12 @@ impl<'s> Analysis<'_, 's> {
         if is_in_result || usage == Usage::Table || !self.is_independent(query) {
             return None;
         }
+        // Between unlike types, a server converts a list of literals in another way than a column.
+        let matches_operand = self.matches_operand(query);
+        if usage == Usage::In && matches_operand == Some(false) {
+            return None;
+        }
+
         let select = only_select(query).filter(|select| {
             select.having.is_none()
                 && select.group.is_empty()
@@ -278,27 +452,18 @@ impl<'s> Analysis<'_, 's> {
             VALUES_MAX + 1
         };
         let alone = self.alone(query, edits, Some(limit))?;
-        let (mut before, mut after) = (self.hinted(), Written::default());
-        self.copy(
-            Span {
-                from: 0,
-                to: span.from,
-            },
-            Vec::new(),
-            &mut before,
-        );
-        self.copy(
-            Span {
-                from: span.to,
-                to: lexed.tokens.len(),
-            },
-            Vec::new(),
-            &mut after,
-        );
+
+        // A write has no other plan, so its subquery may also run as a federation.
+        let accepts_strings = match destination {
+            Destination::Query if !self.runs_on_shards(&alone) => return None,
+            Destination::Query => false,
+            Destination::Write => matches_operand == Some(true),
+            Destination::Column => true,
+        };
         Some(Subquery {
             query: alone,
-            before,
-            after,
+            accepts_strings,
+            surroundings: self.request.surroundings(&[span]),
             usage,
         })
     }
@@ -328,7 +493,9 @@ impl<'s> Analysis<'_, 's> {
         if !is_smaller || is_whole || loses_digits || !self.is_independent(query) {
             return Ok(None);
         }
-        let Some(rows) = self.alone(query, Vec::new(), (usage == Usage::Exists).then_some(1))
+        let Some(rows) = self
+            .alone(query, Vec::new(), (usage == Usage::Exists).then_some(1))
+            .filter(|rows| self.runs_on_shards(rows))
         else {
             return Ok(None);
         };

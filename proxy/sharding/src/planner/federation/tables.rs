@@ -2,8 +2,11 @@
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
+use std::ops::Range;
 
+use super::columns::{copied_value, has_lossy_type, search_column};
 use super::filters::Filters;
+use super::pages::Page;
 use super::{Analysis, Fragment, FragmentRows, JoinKeys, fragment_name};
 use crate::constant::Literal;
 use crate::names::{Limit, MemberKind, TableLocation};
@@ -26,6 +29,7 @@ enum Selectivity {
     Unsharded,
     Range,
     Equality,
+    Page,
 }
 
 fn column_definition(column: &Column) -> String {
@@ -35,8 +39,7 @@ fn column_definition(column: &Column) -> String {
     }
     // A server may give a TIMESTAMP NOT NULL column automatic values, and an invisible column
     // without a default must be nullable.
-    let is_nullable =
-        column.is_nullable || column.is_invisible || column.sql_type.starts_with("timestamp");
+    let is_nullable = column.is_nullable || column.is_invisible || column.is_timestamp();
     text += if is_nullable { " NULL" } else { " NOT NULL" };
     if column.is_invisible {
         text += " INVISIBLE";
@@ -75,6 +78,7 @@ impl<'s> Analysis<'_, 's> {
     /// the query read them.
     pub(super) fn table_fragments(
         &self,
+        source: usize,
         replaced: &[(&Query, String)],
         fragments: &mut Vec<Fragment>,
         edits: &mut Vec<Edit>,
@@ -109,6 +113,15 @@ impl<'s> Analysis<'_, 's> {
                     if replaced
                         .iter()
                         .any(|(query, _)| query.span.contains(name.name)) => {}
+                MemberKind::Table { .. } if self.uses_quotient(member) => {
+                    let mentions = names
+                        .mentions
+                        .iter()
+                        .filter(|mention| mention.member == member);
+                    edits.extend(
+                        mentions.filter_map(|mention| self.request.name_edit(mention.name, None)),
+                    );
+                }
                 MemberKind::Table {
                     name,
                     place,
@@ -146,11 +159,36 @@ impl<'s> Analysis<'_, 's> {
                 }
             }
         }
-        while let Some((at, selectivity, keys)) = self.next_table(&waiting, &filters, &loaded) {
+
+        let mut pages: HashMap<usize, Page> = waiting
+            .iter()
+            .filter_map(|&(member, table)| Some((member, self.page(member, table, &filters)?)))
+            .collect();
+        while let Some((at, selectivity, keys)) =
+            self.next_table(&waiting, &filters, &pages, &loaded)
+        {
             let (member, columns) = waiting.remove(at);
             let table = fragment_name(fragments.len());
             edits.extend(self.table_edit(member, &table));
-            fragments.push(self.table_fragment(member, columns, &filters, keys, &table));
+            edits.extend(
+                self.searches(member)
+                    .filter_map(|search| self.search_edit(member, search)),
+            );
+            let page = pages.remove(&member).map(|page| {
+                edits.extend(page.offset_edit);
+                page.clauses
+            });
+
+            let needed = self.needed_columns(member, columns);
+            fragments.push(Fragment {
+                table: table.clone(),
+                origin: self
+                    .table_name(member)
+                    .map(|name| lexed.name(name.name))
+                    .unwrap_or_default(),
+                create: self.create_statement(member, &needed, &filters, source, &table),
+                rows: self.table_rows(member, &needed, &filters, keys, page),
+            });
             loaded.insert(member, (table, selectivity));
         }
         // The temporary tables have aliases, which cannot be qualified with a database.
@@ -170,6 +208,7 @@ impl<'s> Analysis<'_, 's> {
         &self,
         waiting: &[(usize, &Table)],
         filters: &Filters<'_>,
+        pages: &HashMap<usize, Page>,
         loaded: &HashMap<usize, (String, Selectivity)>,
     ) -> Option<(usize, Selectivity, Option<JoinKeys>)> {
         let candidate = |(at, &(member, _)): (usize, &(usize, &Table))| {
@@ -181,7 +220,8 @@ impl<'s> Analysis<'_, 's> {
                 _ => Selectivity::Range,
             });
             let is_sharded = matches!(self.names.members[member].kind, MemberKind::Table { place, .. } if place.is_sharded());
-            let own = own.max().unwrap_or(if is_sharded {
+            let page = pages.get(&member).map(|_| Selectivity::Page);
+            let own = own.chain(page).max().unwrap_or(if is_sharded {
                 Selectivity::All
             } else {
                 Selectivity::Unsharded
@@ -262,16 +302,27 @@ impl<'s> Analysis<'_, 's> {
         needed
     }
 
-    fn table_fragment(
+    fn create_statement(
         &self,
         member: usize,
-        columns: &Table,
+        needed: &[&Column],
         filters: &Filters<'_>,
-        keys: Option<JoinKeys>,
+        source: usize,
         table: &str,
-    ) -> Fragment {
-        let lexed = self.request.lexed;
-        let needed = self.needed_columns(member, columns);
+    ) -> Written {
+        // Where the schema lacks the exact type of a column, a real table supplies it.
+        let template = self
+            .table_name(member)
+            .filter(|_| needed.iter().any(|column| has_lossy_type(column)))
+            .and_then(|name| {
+                self.request
+                    .stored_tables(name)
+                    .find(|(own, _)| *own == source)
+            });
+        let defined = needed
+            .iter()
+            .filter(|column| template.is_none() || !has_lossy_type(column));
+
         let is_joined = |column: &&&Column| {
             filters
                 .compared
@@ -283,43 +334,98 @@ impl<'s> Analysis<'_, 's> {
             .filter(is_joined)
             .filter_map(|column| index_definition(column))
             .take(INDEXES_MAX);
-        let definitions: Vec<String> = needed
-            .iter()
+        let searches = self
+            .searches(member)
+            .map(|search| format!("{} DOUBLE NULL INVISIBLE", search_column(search)));
+        let definitions: Vec<String> = defined
             .map(|column| column_definition(column))
+            .chain(searches)
             .chain(indexes)
             .collect();
-        let mut create = Written::default();
-        create.push(format!(
-            "CREATE TEMPORARY TABLE {table} ({})",
-            definitions.join(", ")
-        ));
 
-        let selected: Vec<String> = needed
+        let mut create = Written::default();
+        create.push(format!("CREATE TEMPORARY TABLE {table}"));
+        if !definitions.is_empty() {
+            create.push(format!(" ({})", definitions.join(", ")));
+        }
+        if let Some((_, template)) = template {
+            let names: Vec<String> = needed
+                .iter()
+                .map(|column| identifier(&column.name))
+                .collect();
+            create.push(format!(
+                " SELECT {} FROM {} LIMIT 0",
+                names.join(", "),
+                identifier(&template)
+            ));
+        }
+        create
+    }
+
+    fn table_rows(
+        &self,
+        member: usize,
+        needed: &[&Column],
+        filters: &Filters<'_>,
+        keys: Option<JoinKeys>,
+        page: Option<Vec<u8>>,
+    ) -> FragmentRows {
+        let lexed = self.request.lexed;
+        let values: Vec<String> = needed.iter().map(|column| copied_value(column)).collect();
+        let mut columns: Vec<String> = needed
             .iter()
             .map(|column| identifier(&column.name))
             .collect();
-        let (mut query, mut origin) = (self.hinted(), String::new());
-        query.push(format!("SELECT {} FROM ", selected.join(", ")));
+
+        let mut query = self.request.hinted();
+        query.push(format!("SELECT {}", values.join(", ")));
+        for search in self.searches(member) {
+            self.push_search(search, &mut query);
+            columns.push(search_column(search));
+        }
+
         if let MemberKind::Table {
             name, has_alias, ..
         } = self.names.members[member].kind
         {
-            origin = lexed.name(name.name);
             let end = self.alias_end(name, has_alias);
+            query.push(" FROM ");
             query.push(&lexed.sql[lexed.bytes(name.database.unwrap_or(name.name), end)]);
         }
+
         query.push(" WHERE TRUE");
         for (_, condition) in filters.conditions.iter().filter(|(own, _)| *own == member) {
             query.push(" AND (");
-            self.copy(condition.span, Vec::new(), &mut query);
+            self.request.copy(condition.span, Vec::new(), &mut query);
             query.push(")");
         }
-        Fragment {
-            table: table.to_owned(),
-            origin,
-            create,
-            rows: FragmentRows::Table { query, keys },
+
+        FragmentRows::Table {
+            query,
+            keys,
+            page,
+            columns: columns.join(", "),
+            has_timestamps: needed.iter().any(|column| column.is_timestamp()),
         }
+    }
+
+    fn table_name(&self, member: usize) -> Option<TableName> {
+        match self.names.members[member].kind {
+            MemberKind::Table { name, .. } => Some(name),
+            MemberKind::Derived { .. } => None,
+        }
+    }
+
+    /// Returns the bytes of the name or alias that qualifies the columns of a table.
+    pub(super) fn alias(&self, member: usize) -> Option<Range<usize>> {
+        let MemberKind::Table {
+            name, has_alias, ..
+        } = self.names.members[member].kind
+        else {
+            return None;
+        };
+        let end = self.alias_end(name, has_alias);
+        Some(self.request.lexed.bytes(end - 1, end))
     }
 
     /// Returns the index of the token after a table's name and alias.

@@ -33,6 +33,8 @@ pub(in crate::planner) fn check_rows(
 /// Verifies that every derived table can be evaluated per shard. A group or LIMIT that spans shards
 /// cannot.
 pub(in crate::planner) fn closed(names: &Names<'_, '_>) -> Result<(), Rejection> {
+    check_searches(names)?;
+
     for (at, block) in names.blocks.iter().enumerate() {
         let (Role::Derived, Some(select), Some(query)) = (block.role, block.select, block.query)
         else {
@@ -62,6 +64,43 @@ pub(in crate::planner) fn closed(names: &Names<'_, '_>) -> Result<(), Rejection>
         }
     }
     Ok(())
+}
+
+/// Rejects a statement that needs the full-text relevance of rows in several shards.
+fn check_searches(names: &Names<'_, '_>) -> Result<(), Rejection> {
+    for &(block, search) in &names.searches {
+        let member = names.searched_member(block, search);
+        if names.uses_relevance(search)
+            && names.sharded().any(|(sharded, _)| Some(sharded) == member)
+        {
+            return refuse(
+                "each shard computes the relevance of MATCH from its own rows, so the values are not comparable",
+                "Use MATCH only as a condition, without query expansion",
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether MySQL returns the rows of a block in the order of its only derived table.
+pub(super) fn inherits_order(names: &Names<'_, '_>, block: usize) -> bool {
+    let is_ordered = |block: usize| {
+        names.blocks[block]
+            .query
+            .is_some_and(|query| !query.order.is_empty())
+    };
+    let keeps_rows = |select: &Select| {
+        select.group.is_empty() && select.distinct.is_none() && !select.is_one_row(names.lexed)
+    };
+
+    let inner = names
+        .only_member(block)
+        .and_then(|member| names.derived_block(member));
+    inner.is_some_and(|inner| {
+        !is_ordered(block)
+            && names.blocks[block].select.is_some_and(keeps_rows)
+            && (is_ordered(inner) || inherits_order(names, inner))
+    })
 }
 
 /// Returns the sharded member from which a block's rows originate.

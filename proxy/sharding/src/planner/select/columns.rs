@@ -141,11 +141,32 @@ impl<'r> Builder<'r, '_, '_> {
         }
     }
 
+    /// Returns whether a value is a TIMESTAMP column, or its minimum or maximum.
+    fn is_timestamp(&self, value: &Expression) -> bool {
+        match &value.kind {
+            ExpressionKind::Column(column) => self
+                .names
+                .column_definition(self.block, column)
+                .is_some_and(|column| column.is_timestamp()),
+            ExpressionKind::Call(call) => {
+                self.names.lexed.is_any(call.name, &["MIN", "MAX"])
+                    && call
+                        .arguments
+                        .first()
+                        .is_some_and(|argument| self.is_timestamp(argument))
+            }
+            _ => false,
+        }
+    }
+
     /// Adds a helper column with the collation sort key of a string, which only a server can
     /// compute.
     pub(super) fn weight(&mut self, value: &Expression) -> Result<Option<Weight>, Rejection> {
         let class = self.class(value);
+        let is_instant = self.is_timestamp(value);
         let pattern = match class {
+            // Local times repeat when daylight saving time ends. The zero value has no Unix time.
+            _ if is_instant => "IFNULL(UNIX_TIMESTAMP(#), # + 0)",
             Some(Class::Text {
                 is_unpadded: true, ..
             }) => "WEIGHT_STRING(#)",
@@ -188,6 +209,7 @@ impl<'r> Builder<'r, '_, '_> {
         bits.pop();
         Ok(Some(Weight {
             place: self.derive("WEIGHT_DERIVED", self.derived.len(), bits),
+            is_instant,
         }))
     }
 

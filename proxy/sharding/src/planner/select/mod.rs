@@ -9,16 +9,16 @@ mod having;
 
 use std::ops::Range;
 
-use closed::{covers, windows_are_local};
+use closed::{covers, inherits_order, windows_are_local};
 use formula::Names as Meaning;
 
 use super::Request;
 use super::place::Placement;
 use crate::Rejection;
 use crate::merge::{ColumnPosition, Function, Grouping, RowMerge, SortKey};
-use crate::names::{MemberKind, Names, Role};
+use crate::names::{Member, MemberKind, Names, Role};
 use crate::rewrite::{Bit, Edit};
-use crate::schema::Class;
+use crate::schema::{Class, Column};
 use crate::syntax::{
     Expression, Item, ItemValue, Limit, Query, Select, Span, has_aggregate, has_distinct_aggregate,
 };
@@ -82,6 +82,9 @@ pub(super) fn merging<'s>(
         () if select.rollup => Some("WITH ROLLUP"),
         () if select.counts => Some("SQL_CALC_FOUND_ROWS"),
         () if select.windows => Some("WINDOW"),
+        () if !request.planner.is_mariadb && inherits_order(names, *block) => {
+            Some("the order of a derived table")
+        }
         () if query.into.is_some() => Some("INTO"),
         () => None,
     };
@@ -335,6 +338,7 @@ impl Builder<'_, '_, '_> {
         let is_concat =
             |(_, function): &(ColumnPosition, Function)| matches!(function, Function::Concat(_));
         self.merge.functions.iter().any(is_concat)
+            || !self.request.planner.is_mariadb && self.selects_date()
             || self.names.members.iter().any(|member| match &member.kind {
                 MemberKind::Table {
                     columns: Some(table),
@@ -345,6 +349,22 @@ impl Builder<'_, '_, '_> {
                     .any(|column| matches!(column.class, Class::Listed | Class::Other)),
                 _ => false,
             })
+    }
+
+    /// Returns whether the result has a DATE or DATETIME column. In a UNION, MySQL replaces a stored
+    /// date with zero if the session's SQL mode does not allow it.
+    fn selects_date(&self) -> bool {
+        let is_date =
+            |column: &Column| matches!(column.class, Class::Time { .. }) && !column.is_timestamp();
+        let has_date = |member: &Member<'_>| matches!(member.kind, MemberKind::Table { columns: Some(table), .. } if table.columns.iter().any(is_date));
+
+        self.select.items.iter().any(|item| match item.value {
+            ItemValue::All(_) => self.names.members.iter().any(has_date),
+            ItemValue::Expression(_) => item
+                .column()
+                .and_then(|column| self.names.column_definition(self.block, column))
+                .is_some_and(is_date),
+        })
     }
 
     fn is_star_free(&self) -> bool {
