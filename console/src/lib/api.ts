@@ -279,6 +279,16 @@ export interface ConsumerGroupSettings {
   attributes: Record<string, string>;
 }
 
+export interface Database {
+  name: string;
+  up: boolean;
+  primary: boolean;
+  accepts_writes: boolean;
+  lag_seconds: number | null;
+  connections_used: number;
+  connections_idle: number;
+}
+
 export interface DeadLetterList {
   messages: Message[];
   more: boolean;
@@ -1047,6 +1057,13 @@ export interface OfflineList {
 /** The handling of a run whose result is lost. */
 export type OnUnknown = "DO_NOTHING" | "RETRY";
 
+/** An element of the response to `GET /tx` at a proxy. */
+export interface OpenTransaction {
+  id: string;
+  state: string;
+  databases: string[];
+}
+
 export interface Operation {
   service: string;
   name: string;
@@ -1154,6 +1171,8 @@ export interface ProxyHost {
 
 export interface ProxyList {
   proxies: ProxyLog[];
+  /** The latest report of each proxy. The filter applies to their names, and the limit does not. */
+  reports: ProxyReport[];
   more: boolean;
   total: number | null;
 }
@@ -1165,6 +1184,23 @@ export interface ProxyLog {
   term: number;
   blocks: number;
   bytes: number;
+}
+
+/** The state that a proxy reports to its log store every few seconds. */
+export interface ProxyReport {
+  /** The proxy's host name and its address for clients. */
+  name: string;
+  /** The version of the rules and the schema that the proxy has applied. */
+  epoch: number;
+  reported_ms: number;
+  /** False if the proxy has left or has stopped reporting. The other fields are then out of date. */
+  running: boolean;
+  clients: number;
+  /** The reasons why the proxy is not ready. */
+  problems: string[];
+  databases: Database[];
+  /** Up to 100 transactions that are prepared or decided, but have not finished. */
+  transactions: OpenTransaction[];
 }
 
 export interface ProxyRoute {

@@ -5,7 +5,7 @@ import { get, openLogin } from "./request";
 
 const ROLES: string[] = ["viewer", "operator", "admin"] satisfies UserRole[];
 
-export type NodeRole = "config" | "registry" | "job" | "mq" | "quota" | "tx" | "saga" | "observe" | "metrics";
+export type NodeRole = "config" | "registry" | "job" | "mq" | "quota" | "tx" | "saga" | "observe" | "metrics" | "db";
 
 class Session {
   /** Only the console's HTTPS port has a login. The loopback port allows every operation. */

@@ -15,6 +15,7 @@ export const m = defineMessages({
   traffic: ["Live traffic", "实时监控"],
   rules: ["Rules", "规则管理"],
   proxies: ["Proxies", "网络代理"],
+  databases: ["Database proxies", "数据库代理"],
   transactions: ["Transactions", "全局事务"],
   sagas: ["Sagas", "Saga 状态机"],
   traces: ["Traces", "链路查询"],

@@ -28,6 +28,7 @@ const traffic = () => import("../pages/traffic/Traffic.svelte");
 const proxies = () => import("../pages/proxies/Proxies.svelte");
 const transactions = () => import("../pages/transactions/Transactions.svelte");
 const sagas = () => import("../pages/sagas/Sagas.svelte");
+const databases = () => import("../pages/databases/Databases.svelte");
 const traces = () => import("../pages/traces/Traces.svelte");
 const metrics = () => import("../pages/metrics/Metrics.svelte");
 const cluster = () => import("../pages/cluster/Cluster.svelte");
@@ -73,6 +74,7 @@ export const GROUPS: { label?: Label; entries: Entry[] }[] = [
     entries: [
       { path: "transactions", label: "transactions", icon: "swap", key: "x", load: transactions },
       { path: "sagas", label: "sagas", icon: "saga", key: "a", load: sagas },
+      { path: "databases", label: "databases", icon: "layers", load: databases },
     ],
   },
   {
@@ -105,6 +107,7 @@ const NODE_ROLES = new Map<Entry["load"], NodeRole>([
   [traffic, "quota"],
   [transactions, "tx"],
   [sagas, "saga"],
+  [databases, "db"],
   [traces, "observe"],
   [metrics, "metrics"],
 ]);

@@ -75,7 +75,10 @@ export async function startNode({ args = [], config = "", login = false } = {}) 
     /** Runs a command that the console shows, and returns its output. */
     shell: async (command) => (await run("bash", ["-c", `diwan() { "$0" "$@"; }; ${command}`, DIWAN], { cwd: directory })).stdout,
     /** Runs another command of the binary until the node stops. */
-    spawn: (...words) => children.push(spawn(DIWAN, words, { cwd: directory, stdio: "ignore" })),
+    spawn(...words) {
+      children.push(spawn(DIWAN, words, { cwd: directory, stdio: "ignore" }));
+      return children.at(-1);
+    },
     async stop() {
       kill();
       await exited;

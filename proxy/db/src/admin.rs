@@ -36,13 +36,7 @@ async fn ready(State(proxy): State<Proxy>) -> (StatusCode, String) {
 }
 
 async fn status(proxy: Proxy, _: Call) -> Reply<ProxyStatus> {
-    let databases = proxy.databases().into_iter().map(|database| Database {
-        name: database.name,
-        up: database.is_up,
-        lag_seconds: database.lag_seconds,
-        connections_used: database.connections.in_use,
-        connections_idle: database.connections.idle,
-    });
+    let databases = proxy.databases().into_iter().map(Database::from);
     let (clients, transactions) = (proxy.totals(), proxy.transaction_totals());
     Ok(Json(ProxyStatus {
         clients: ClientCounts {
@@ -71,11 +65,7 @@ async fn list(proxy: Proxy, call: Call) -> Result<Response, ApiError> {
         .await
         .into_iter()
         .filter(|open| query.matches(&open.id));
-    let open = open.map(|open| OpenTransaction {
-        id: open.id,
-        state: open.state.to_owned(),
-        databases: open.databases,
-    });
+    let open = open.map(OpenTransaction::from);
     let page = query.page(open.collect());
     Ok(with_total(page.items, page.total))
 }
@@ -147,6 +137,11 @@ async fn metrics(State(proxy): State<Proxy>) -> String {
                 usize::from(database.is_up),
             ),
             (
+                "database_accepts_writes",
+                "Whether the database is a writable primary (1) or not (0)",
+                usize::from(database.accepts_writes),
+            ),
+            (
                 "replica_lag_unknown",
                 "Whether the database is a replica whose lag cannot be read (1) or not (0)",
                 usize::from(database.is_lag_unknown),
@@ -169,6 +164,13 @@ async fn metrics(State(proxy): State<Proxy>) -> String {
     if let Some(cluster) = proxy.cluster() {
         read_transactions(&proxy, &readings);
         let counters = &cluster.counters;
+        readings.add(
+            "diwan_db_snapshot_pause_seconds_total",
+            "Time for which the consistent snapshots have paused two-phase commits",
+            &[],
+            counters.pause_us.load(Relaxed) as f64 / 1e6,
+        );
+
         let unfinished: usize = cluster
             .databases
             .iter()
@@ -191,6 +193,21 @@ async fn metrics(State(proxy): State<Proxy>) -> String {
                     "federation_budget_exceeded_total",
                     "Number of queries that needed more temporary rows or bytes than allowed",
                     counters.over_budget.load(Relaxed),
+                ),
+                (
+                    "primary_changes_total",
+                    "Number of times that the proxy has followed a new primary",
+                    counters.primary_changes.load(Relaxed),
+                ),
+                (
+                    "failed_changes_total",
+                    "Number of configuration changes that were rejected or not confirmed",
+                    counters.failed_changes.load(Relaxed),
+                ),
+                (
+                    "snapshots_total",
+                    "Number of consistent snapshots of several data sources",
+                    counters.snapshots.load(Relaxed),
                 ),
                 (
                     "unfinished_ddl",

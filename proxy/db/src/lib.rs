@@ -8,7 +8,7 @@
 //!   rows are relayed unchanged. The handshake carries the server's connection ID, so `KILL` and
 //!   `CONNECTION_ID()` work as usual.
 //! - With several databases, the proxy manages the session (`session/`) and commits transactions
-//!   (`xa/`). `diwan-sharding` routes the statements.
+//!   (`xa/`). `diwan-sharding` routes the statements, and `live/` changes the rules.
 //!
 //! Start reading at `serve.rs`, which accepts clients and selects one of the two modes.
 
@@ -16,6 +16,7 @@ pub mod admin;
 mod backend;
 mod cluster;
 mod config;
+mod live;
 mod login;
 mod packets;
 mod quiet;
@@ -38,6 +39,7 @@ pub use config::{
 pub use diwan_db_decisions::{NODE_CLASS, read_reply, write_request};
 /// Request and response types of the store that holds the shared decision logs.
 pub use diwan_external_protocol::{Reply as LogReply, Request as LogRequest};
+pub use live::ChangeError;
 pub use serve::{Proxy, Totals};
 pub use status::{DatabaseStatus, OpenTransaction, ResolveError, TransactionTotals};
 pub use table_reader::{NamedRow, ReadError, TableReader};

@@ -2,17 +2,18 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use diwan_mysql::{Commands, Done, Greeting};
 use diwan_net::{ServerTls, Workers};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::Settings;
-use crate::cluster::{Cluster, StartError, StartOptions};
+use crate::cluster::{Cluster, StartError, StartOptions, Verification};
+use crate::live::{ChangeError, Live};
 use crate::login::{Arrival, LoginError, Side, admit, greet, own_greeting, prepare};
 use crate::packets::Packets;
 use crate::session::Session;
@@ -20,6 +21,8 @@ use crate::single::enter_single;
 
 /// Maximum number of client connections, equal to the upper limit of MariaDB's `max_connections`.
 const CLIENTS_MAX: usize = 100_000;
+/// Maximum time for which a reload waits until the outdated relayed connections have closed.
+const RELAY_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Client counters since the proxy started.
@@ -50,23 +53,40 @@ struct Counters {
 
 #[derive(Clone)]
 enum Behind {
-    /// A single database to which all traffic is relayed.
-    Database(Arc<Settings>),
-    Cluster(Arc<Cluster>),
+    /// A single database to which all traffic is relayed, and the signal that closes each of its
+    /// connections once that is idle.
+    Database(Arc<Settings>, watch::Sender<bool>),
+    Cluster(Arc<Live>),
+}
+
+impl Behind {
+    async fn start(settings: Settings, options: &StartOptions) -> Result<Self, StartError> {
+        if settings.is_relay {
+            return Ok(Self::Database(
+                Arc::new(settings),
+                watch::Sender::new(false),
+            ));
+        }
+        Ok(Self::Cluster(Live::start(settings, options).await?))
+    }
+}
+
+/// Returns whether relayed connections that were opened under `old` also conform to `new`.
+fn keeps_relayed_connections(old: &Settings, new: &Settings) -> bool {
+    new.is_relay
+        && old.sources[0].has_location_of(&new.sources[0])
+        && old.sources[0].user == new.sources[0].user
+        && old.users.iter().all(|user| new.users.contains(user))
 }
 
 /// A database proxy. Cheap to clone.
 #[derive(Clone)]
 pub struct Proxy {
     behind: Arc<RwLock<Behind>>,
-    /// Clusters from before a reload that may still have clients.
-    former: Arc<Mutex<Vec<Weak<Cluster>>>>,
     options: Arc<StartOptions>,
     /// Certificate that enables TLS for clients.
     tls: Option<ServerTls>,
     counters: Arc<Counters>,
-    /// Signals shutdown to the connections that are relayed to a single database.
-    ending: watch::Sender<bool>,
 }
 
 impl Proxy {
@@ -77,45 +97,43 @@ impl Proxy {
     ///
     /// Fails if the decision log is not configured or cannot be opened.
     pub async fn start(settings: Settings, options: &StartOptions) -> Result<Self, StartError> {
-        let behind = if settings.is_relay {
-            Behind::Database(Arc::new(settings))
-        } else {
-            Behind::Cluster(Cluster::start(settings, options, None).await?)
-        };
         Ok(Self {
-            behind: Arc::new(RwLock::new(behind)),
-            former: Arc::default(),
+            behind: Arc::new(RwLock::new(Behind::start(settings, options).await?)),
             options: Arc::new(options.clone()),
             tls: options.tls.clone(),
             counters: Arc::default(),
-            ending: watch::Sender::new(false),
         })
     }
 
-    /// Applies new settings to future clients. Connected clients keep their settings and are not
-    /// interrupted.
+    /// Applies new settings to all connections, and to all proxies that share the decision logs.
+    /// A relayed connection cannot change, so it is closed if necessary, once it is idle.
     ///
     /// # Errors
     ///
-    /// Fails if the decision log is not configured or cannot be opened, or if the address of a
-    /// primary has changed. The previous settings then stay in effect.
+    /// Fails if the decision log is not configured or cannot be opened, if the settings would
+    /// misplace existing rows, or if another proxy has not confirmed them.
     pub async fn reload(&self, settings: Settings) -> Result<(), StartError> {
-        let former = self.cluster();
-        let behind = if settings.is_relay {
-            Behind::Database(Arc::new(settings))
+        let (former, ending) = match self.behind() {
+            Behind::Cluster(live) => return live.reload(settings.files).await,
+            Behind::Database(former, ending) => (former, ending),
+        };
+
+        let keeps_connections = keeps_relayed_connections(&former, &settings);
+        let behind = if keeps_connections {
+            Behind::Database(Arc::new(settings), ending.clone())
         } else {
-            Behind::Cluster(Cluster::start(settings, &self.options, former.as_deref()).await?)
+            Verification::of_relay(&former, &settings).await?;
+            Behind::start(settings, &self.options).await?
         };
         *self.behind.write().unwrap_or_else(PoisonError::into_inner) = behind;
-        let mut all = self.former.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|cluster| cluster.strong_count() > 0);
-        all.extend(former.as_ref().map(Arc::downgrade));
-        Ok(())
-    }
 
-    fn former(&self) -> Vec<Arc<Cluster>> {
-        let former = self.former.lock().unwrap_or_else(PoisonError::into_inner);
-        former.iter().filter_map(Weak::upgrade).collect()
+        if !keeps_connections {
+            ending.send_replace(true);
+            if timeout(RELAY_CLOSE_TIMEOUT, ending.closed()).await.is_err() {
+                return Err(ChangeError::BusyConnections(ending.receiver_count()).into());
+            }
+        }
+        Ok(())
     }
 
     fn behind(&self) -> Behind {
@@ -127,9 +145,9 @@ impl Proxy {
     #[must_use]
     pub fn totals(&self) -> Totals {
         let of = |counter: &AtomicU64| counter.load(Relaxed);
-        let (commands, errors) = match self.behind() {
-            Behind::Database(_) => (of(&self.counters.commands), 0),
-            Behind::Cluster(cluster) => {
+        let (commands, errors) = match self.cluster() {
+            None => (of(&self.counters.commands), 0),
+            Some(cluster) => {
                 let counters = &cluster.counters;
                 (of(&counters.statements), of(&counters.errors))
             }
@@ -146,8 +164,8 @@ impl Proxy {
 
     pub(crate) fn cluster(&self) -> Option<Arc<Cluster>> {
         match self.behind() {
-            Behind::Database(_) => None,
-            Behind::Cluster(cluster) => Some(cluster),
+            Behind::Database(..) => None,
+            Behind::Cluster(live) => Some(live.cluster()),
         }
     }
 
@@ -193,7 +211,10 @@ impl Proxy {
     /// Waits until the decision log fails and returns the reason. The process must then exit; the
     /// next run reads the decisions from the log.
     pub async fn failed(&self) -> String {
-        match self.cluster().and_then(|cluster| cluster.logs.clone()) {
+        match self
+            .cluster()
+            .and_then(|cluster| cluster.recovery_logs.clone())
+        {
             Some(logs) => logs.failed().await,
             None => std::future::pending().await,
         }
@@ -205,9 +226,11 @@ impl Proxy {
     /// Transactions across databases cannot be committed after this returns.
     pub async fn drain(&self, timeout: Duration) -> u64 {
         let until = Instant::now() + timeout;
-        self.ending.send_replace(true);
+        if let Behind::Database(_, ending) = self.behind() {
+            ending.send_replace(true);
+        }
         while self.totals().open > 0 && Instant::now() < until {
-            for cluster in self.former().into_iter().chain(self.cluster()) {
+            if let Some(cluster) = self.cluster() {
                 // An idle session can be closed without losing work.
                 cluster.sessions.each(|session| {
                     if session.is_idle() {
@@ -218,8 +241,8 @@ impl Proxy {
             sleep(PAUSE).await;
         }
         let left = self.totals().open;
-        if let Some(logs) = self.cluster().and_then(|cluster| cluster.logs.clone()) {
-            logs.leave().await;
+        if let Behind::Cluster(live) = self.behind() {
+            live.leave().await;
         }
         left
     }
@@ -228,10 +251,11 @@ impl Proxy {
         let client = TcpStream::from_std(client).inspect(|client| drop(prepare(client)));
         let attended = match (client, self.behind()) {
             (Err(error), _) => Err(error.into()),
-            (Ok(client), Behind::Database(settings)) => self.pass_on(&settings, client, peer).await,
-            (Ok(client), Behind::Cluster(cluster)) => {
-                self.converse(&cluster, client, peer, core).await
+            (Ok(client), Behind::Database(settings, ending)) => {
+                self.pass_on(&settings, ending.subscribe(), client, peer)
+                    .await
             }
+            (Ok(client), Behind::Cluster(live)) => self.converse(live, client, peer, core).await,
         };
         let Err(error) = attended else {
             return;
@@ -250,6 +274,7 @@ impl Proxy {
     async fn pass_on(
         &self,
         settings: &Settings,
+        ending: watch::Receiver<bool>,
         client: TcpStream,
         peer: SocketAddr,
     ) -> Result<(), LoginError> {
@@ -258,7 +283,6 @@ impl Proxy {
         let single = entering.await?;
         self.counters.logins.fetch_add(1, Relaxed);
         let mut commands = Commands::default();
-        let ending = self.ending.subscribe();
         let ended = single.run(settings, peer.ip(), &mut commands, ending);
         note_end(peer, ended.await);
         self.counters.commands.fetch_add(commands.count(), Relaxed);
@@ -268,23 +292,24 @@ impl Proxy {
     /// Serves a client with a proxy-managed session.
     async fn converse(
         &self,
-        cluster: &Arc<Cluster>,
+        live: Arc<Live>,
         client: TcpStream,
         peer: SocketAddr,
         core: usize,
     ) -> Result<(), LoginError> {
-        let session = Box::pin(self.come_in(cluster, client, peer, core)).await?;
+        let session = Box::pin(self.come_in(live, client, peer, core)).await?;
         note_end(peer, session.run().await.map_err(LoginError::Io));
         Ok(())
     }
 
     async fn come_in(
         &self,
-        cluster: &Arc<Cluster>,
+        live: Arc<Live>,
         client: TcpStream,
         peer: SocketAddr,
         core: usize,
     ) -> Result<Session, LoginError> {
+        let cluster = live.cluster();
         let settings = &cluster.settings;
         let id = cluster.sessions.number();
         let greeting = Greeting {
@@ -310,8 +335,8 @@ impl Proxy {
         self.counters.logins.fetch_add(1, Relaxed);
         tracing::debug!(session = id, %peer, user = user.name, "client logged in");
         let packets = Packets::new(line.into_duplex());
-        let cluster = cluster.clone();
         Ok(Session::new(
+            live,
             cluster,
             packets,
             (id, peer),

@@ -2,10 +2,17 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use diwan_admin::db::{self, ProxyReport};
+use diwan_clock::unix_ms;
+
 use crate::Proxy;
 use crate::backend::{Backend, BackendError, PoolCounts};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Lag};
+use crate::live::EXPIRED;
 use crate::xa::{Branch, End, Resolution, Server as _, end};
+
+/// Maximum number of transactions in a report to the log store.
+const REPORTED_TRANSACTIONS_MAX: usize = 100;
 
 /// Status of a data source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,12 +21,40 @@ pub struct DatabaseStatus {
     pub name: String,
     /// Whether the last health check succeeded.
     pub is_up: bool,
+    /// Whether writes are routed to the data source.
+    pub is_primary: bool,
+    /// Whether the data source is a writable primary whose prepared branches have been resolved.
+    pub accepts_writes: bool,
     /// Replication lag in seconds, or `None` if replication has stopped.
     pub lag_seconds: Option<u64>,
     /// Whether the data source is a replica that does not report its lag.
     pub is_lag_unknown: bool,
     /// Connection counts of the pool.
     pub connections: PoolCounts,
+}
+
+impl From<DatabaseStatus> for db::Database {
+    fn from(status: DatabaseStatus) -> Self {
+        Self {
+            name: status.name,
+            up: status.is_up,
+            primary: status.is_primary,
+            accepts_writes: status.accepts_writes,
+            lag_seconds: status.lag_seconds,
+            connections_used: status.connections.in_use,
+            connections_idle: status.connections.idle,
+        }
+    }
+}
+
+impl From<OpenTransaction> for db::OpenTransaction {
+    fn from(open: OpenTransaction) -> Self {
+        Self {
+            id: open.id,
+            state: open.state.to_owned(),
+            databases: open.databases,
+        }
+    }
 }
 
 /// Transaction counters since the proxy started.
@@ -85,13 +120,110 @@ fn name_of(branch: &Branch, own: Option<Resolution>) -> String {
 }
 
 impl Cluster {
+    fn statuses(&self) -> Vec<DatabaseStatus> {
+        let primaries = self.primaries();
+        let status = |source: usize| {
+            let health = self.health(source);
+            let lag = health.observed().lag;
+            DatabaseStatus {
+                name: self.settings.sources[source].name.clone(),
+                is_up: health.is_up(),
+                is_primary: primaries.contains(&source),
+                accepts_writes: health.accepts_writes(),
+                lag_seconds: match lag {
+                    Lag::Seconds(seconds) => Some(seconds),
+                    Lag::Unknown => Some(0),
+                    Lag::Stopped => None,
+                },
+                is_lag_unknown: lag == Lag::Unknown,
+                connections: self.pool.counts(source),
+            }
+        };
+        self.settings.active_sources().map(status).collect()
+    }
+
+    fn problems(&self) -> Vec<String> {
+        let grants = self
+            .primaries()
+            .into_iter()
+            .filter_map(|source| self.missing_grant(source));
+        grants
+            .chain((!self.lease.is_valid()).then(|| EXPIRED.to_owned()))
+            .collect()
+    }
+
+    /// Returns the proxy's report to the log store. It uses the results of the last health checks.
+    pub(crate) fn report(&self, name: &str, epoch: u64) -> ProxyReport {
+        let prepared = |source: usize| (source, self.health(source).observed().unresolved.clone());
+        let open = self.open_transactions(self.primaries().into_iter().map(prepared));
+        let unfinished = open.into_iter().filter(|open| !open.databases.is_empty());
+
+        ProxyReport {
+            name: name.to_owned(),
+            epoch,
+            reported_ms: unix_ms(),
+            running: true,
+            clients: self.sessions.all().len(),
+            problems: self.problems(),
+            databases: self.statuses().into_iter().map(Into::into).collect(),
+            transactions: unfinished
+                .take(REPORTED_TRANSACTIONS_MAX)
+                .map(Into::into)
+                .collect(),
+        }
+    }
+
+    /// Combines the transactions of the decision logs with the prepared branches of data sources.
+    fn open_transactions(
+        &self,
+        prepared: impl Iterator<Item = (usize, Vec<Branch>)>,
+    ) -> Vec<OpenTransaction> {
+        let Some(logs) = &self.recovery_logs else {
+            return Vec::new();
+        };
+
+        let mut all: Vec<OpenTransaction> = Vec::new();
+        for (id, databases) in logs.open_transactions() {
+            all.push(OpenTransaction {
+                id: id.to_string(),
+                state: if databases.is_empty() {
+                    "open"
+                } else {
+                    "committing"
+                },
+                databases,
+            });
+        }
+
+        for (source, branches) in prepared {
+            for branch in branches {
+                let fate = logs.fate(&branch);
+                let id = name_of(&branch, fate);
+                let name = self.settings.sources[source].name.clone();
+                match all.iter_mut().find(|known| known.id == id) {
+                    Some(known) if known.databases.contains(&name) => {}
+                    Some(known) => known.databases.push(name),
+                    None => all.push(OpenTransaction {
+                        id,
+                        state: match fate {
+                            None if logs.is_of_neighbour(&branch) => "elsewhere",
+                            None | Some(Resolution::Unknown) => "foreign",
+                            Some(_) => "ending",
+                        },
+                        databases: vec![name],
+                    }),
+                }
+            }
+        }
+        all
+    }
+
     /// Returns the prepared branches of all reachable primaries, each with a connection.
     async fn prepared(&self) -> Vec<(Backend, Vec<Branch>)> {
         let mut all = Vec::new();
-        for source in self.primaries() {
-            let settings = &self.settings.sources[source];
+        for source in self.reachable_primaries() {
             let found = async {
-                let mut backend = Backend::connect(source, settings, Self::own_kind()).await?;
+                let mut backend = self.connect(source).await?;
                 let branches = backend.branches().await?;
                 Ok::<_, BackendError>((backend, branches))
             };
@@ -110,36 +242,17 @@ impl Proxy {
     /// Returns the status of each data source. The list is empty in single-database relay mode.
     #[must_use]
     pub fn databases(&self) -> Vec<DatabaseStatus> {
-        let Some(cluster) = self.cluster() else {
-            return Vec::new();
-        };
-        let sources = cluster.settings.sources.iter().enumerate();
-        sources
-            .map(|(number, source)| {
-                let health = cluster.health(number);
-                let lag = health.lag_seconds();
-                DatabaseStatus {
-                    name: source.name.clone(),
-                    is_up: health.is_up(),
-                    lag_seconds: (lag != u64::MAX).then_some(lag),
-                    is_lag_unknown: health.is_lag_unknown(),
-                    connections: cluster.pool.counts(number),
-                }
-            })
-            .collect()
+        self.cluster()
+            .map(|cluster| cluster.statuses())
+            .unwrap_or_default()
     }
 
     /// Returns the reasons why the proxy is not ready, if there are any.
     #[must_use]
     pub fn problems(&self) -> Vec<String> {
-        let Some(cluster) = self.cluster() else {
-            return Vec::new();
-        };
-        cluster
-            .settings
-            .primaries()
-            .filter_map(|source| cluster.missing_grant(source))
-            .collect()
+        self.cluster()
+            .map(|cluster| cluster.problems())
+            .unwrap_or_default()
     }
 
     /// Returns the transaction counters.
@@ -166,46 +279,11 @@ impl Proxy {
     /// Returns all unfinished transactions, including those of other proxies that have prepared
     /// branches.
     pub async fn open_transactions(&self) -> Vec<OpenTransaction> {
-        let cluster = self.cluster();
-        let cluster = cluster.as_ref();
-        let Some((cluster, logs)) =
-            cluster.and_then(|cluster| Some((cluster, cluster.logs.as_ref()?)))
-        else {
+        let Some(cluster) = self.cluster() else {
             return Vec::new();
         };
-        let mut all: Vec<OpenTransaction> = Vec::new();
-        for (id, databases) in logs.open_transactions() {
-            all.push(OpenTransaction {
-                id: id.to_string(),
-                state: if databases.is_empty() {
-                    "open"
-                } else {
-                    "committing"
-                },
-                databases,
-            });
-        }
-        for (backend, branches) in cluster.prepared().await {
-            for branch in branches {
-                let fate = logs.fate(&branch);
-                let id = name_of(&branch, fate);
-                let name = backend.name.to_string();
-                match all.iter_mut().find(|known| known.id == id) {
-                    Some(known) if known.databases.contains(&name) => {}
-                    Some(known) => known.databases.push(name),
-                    None => all.push(OpenTransaction {
-                        id,
-                        state: match fate {
-                            None if logs.is_of_neighbour(&branch) => "elsewhere",
-                            None | Some(Resolution::Unknown) => "foreign",
-                            Some(_) => "ending",
-                        },
-                        databases: vec![name],
-                    }),
-                }
-            }
-        }
-        all
+        let prepared = cluster.prepared().await.into_iter();
+        cluster.open_transactions(prepared.map(|(backend, branches)| (backend.source, branches)))
     }
 
     /// Manually commits or rolls back a transaction whose decision log is lost. Returns the number
@@ -220,7 +298,7 @@ impl Proxy {
         let cluster = self.cluster();
         let cluster = cluster.as_ref();
         let Some((cluster, logs)) =
-            cluster.and_then(|cluster| Some((cluster, cluster.logs.as_ref()?)))
+            cluster.and_then(|cluster| Some((cluster, cluster.recovery_logs.as_ref()?)))
         else {
             return Err(unknown());
         };

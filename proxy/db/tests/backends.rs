@@ -7,7 +7,7 @@ use std::thread;
 
 use diwan_mysql::auth::{NATIVE, SALT_BYTES};
 use diwan_mysql::{Capabilities, Greeting, write_packet};
-use diwan_testkit::{eventually, eventually_value};
+use diwan_testkit::eventually;
 
 use crate::support::{Client, Running, Server, is_mysql, servers};
 
@@ -111,7 +111,12 @@ fn a_database_that_is_too_old_or_silent_is_named_and_others_work() {
         assert_eq!(client.text(&format!("{balance}0")), "100");
         let error = client.query(&format!("{balance}1")).unwrap_err();
         assert_eq!(error.number, 1429, "{error}");
-        assert!(error.to_string().contains(told), "{error}");
+        // The circuit breaker replaces the cause after ten seconds of silence.
+        let causes = [told, "stopped responding"];
+        assert!(
+            causes.iter().any(|cause| error.to_string().contains(cause)),
+            "{error}"
+        );
         assert_eq!(client.text(&format!("{balance}0")), "100");
         let up: Vec<bool> = running
             .proxy
@@ -145,20 +150,16 @@ fn a_server_that_becomes_read_only_tears_no_transaction() {
         text.replace("username: root", "username: teller")
     });
     let mut client = running.client();
-    // The branch is prepared. MySQL commits it now, and MariaDB when it is writable again.
+    // The server would still prepare the branch, but a promoted replica might never receive it.
     transfer(&mut client);
     root.ok("SET GLOBAL read_only = ON");
-    let warnings = client.ok("COMMIT").done.warnings;
-    if is_mysql() {
-        assert_eq!((warnings, &*client.text(BALANCES)), (0, "90, 110"));
-    } else {
-        assert_eq!(warnings, 1);
-        assert!(client.text("SHOW WARNINGS").contains("ds_1"));
-        assert_eq!(client.text(BALANCES), "90, 100");
-    }
+    assert_eq!(&client.query("COMMIT").unwrap_err().state, b"40001");
+    assert_eq!(client.text(BALANCES), "100, 100");
     assert_eq!(client.error("INSERT INTO account VALUES (3, 100)"), 1290);
     root.ok("SET GLOBAL read_only = OFF");
-    eventually_value(|| client.text(BALANCES), |balances| balances == "90, 110");
+    transfer(&mut client);
+    client.ok("COMMIT");
+    assert_eq!(client.text(BALANCES), "90, 110");
 
     // A one-phase commit prepares nothing, so it is rolled back.
     client.ok("BEGIN");

@@ -5,6 +5,7 @@
 mod backends;
 mod bad_input;
 mod differential;
+mod failover;
 mod kills;
 mod logins;
 mod money;
@@ -12,6 +13,8 @@ mod prepared;
 mod privileges;
 mod protection;
 mod replicas;
+mod rule_changes;
 mod sessions;
+mod snapshots;
 mod support;
 mod tls;

@@ -187,3 +187,21 @@ fn json_columns_have_extended_metadata() {
         assert_eq!(client.ok("SHOW DATABASES").columns[0].extended, [0]);
     });
 }
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_prepared_set_assigns_its_parameters() {
+    as_one_database("prepared_set", |client| {
+        let set = client.prepare("SET @n := ? + 1, @s = ?").unwrap().statement;
+        for text in ["plain", r"zoë's \ ?"] {
+            let value = Some([&[text.len() as u8], text.as_bytes()].concat());
+            let parameter = diwan_mysql::Parameter {
+                kind: Kind::VAR_STRING,
+                is_unsigned: false,
+                value,
+            };
+            client.execute(set, &[number(-8), parameter]).unwrap();
+            assert_eq!(client.text("SELECT @n, @s"), format!("-7 {text}"));
+        }
+    });
+}

@@ -34,6 +34,9 @@ const RULES: &str = "rules:
   maskAlgorithms: {ends: {type: KEEP_FIRST_N_LAST_M, props: {first-n: 1, last-m: 1, replace-char: x}}}
 ";
 
+const RULE_CHANGE: &str = "ALTER SHARDING TABLE RULE t_a (STORAGE_UNITS(ds_0, ds_1), \
+    SHARDING_COLUMN=id, TYPE(NAME='MOD', PROPERTIES('sharding-count'=4)))";
+
 /// Returns a planner for a few small tables in two data sources.
 fn planner(rules: &str) -> Option<Planner> {
     let root = parse(rules, true).ok()?;
@@ -71,6 +74,13 @@ pub fn fuzz_all(data: &[u8]) {
         ..Context::default()
     };
     let _ = first_statement(sql, &context);
+    if let Ok(Some(crate::DistSql::Change(change))) = crate::DistSql::parse(sql, &context)
+        && let Ok(mut root) = parse(RULES, true)
+        && change.apply(&mut root).is_ok()
+    {
+        let _ = crate::describe_table_rules(&root);
+        let _ = planner(&crate::write_yaml(&root));
+    }
     let parameters = [
         Value::Integer(7),
         Value::Text(b"7".to_vec()),
@@ -161,7 +171,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             .iter()
             .fold(sql, |sql, (from, to)| sql.replace(from, to))
     });
-    sql.chain([RULES.to_owned()])
+    sql.chain([RULES, RULE_CHANGE].map(str::to_owned))
         .map(|text| [b"\0", text.as_bytes()].concat())
         .collect()
 }

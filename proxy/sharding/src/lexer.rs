@@ -503,6 +503,20 @@ pub fn first_statement<'a>(sql: &'a [u8], context: &Context) -> (&'a [u8], &'a [
     (&sql[..end], rest.trim_ascii_start())
 }
 
+/// Returns the byte offset of each `?` placeholder of a statement.
+///
+/// # Errors
+///
+/// Fails if a literal or a comment is not closed.
+pub fn placeholders(sql: &[u8], context: &Context) -> Result<Vec<usize>, Rejection> {
+    let lexed = Lexed::read(sql, context)?;
+    Ok(lexed
+        .parameters
+        .iter()
+        .map(|token| lexed.tokens[*token].range().start)
+        .collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -16,6 +16,7 @@ mod compound;
 #[cfg(test)]
 mod conformance;
 mod constant;
+mod distsql;
 pub mod fuzz;
 mod groovy;
 mod hint;
@@ -24,6 +25,7 @@ mod lexer;
 mod logical_names;
 mod merge;
 mod names;
+mod placement;
 mod plan;
 mod planner;
 mod privileges;
@@ -36,9 +38,11 @@ mod schema;
 mod syntax;
 
 pub use catalog::{CatalogRead, CatalogRows, DDL_RECORD_PREFIX};
-pub use lexer::first_statement;
+pub use distsql::{DistSql, RuleChange, TABLE_RULE_COLUMNS, describe_table_rules, write_yaml};
+pub use lexer::{first_statement, placeholders};
 pub use logical_names::LogicalNames;
 pub use merge::{Column, Format, Merger, RowMerge, Step, write_row};
+pub use placement::{PlacementCheck, Requirement};
 pub use plan::*;
 pub use planner::{
     Federation, Fragment, FragmentRows, JoinKeys, Keys, LimitedWrite, Planner, Qualifier, Subquery,

@@ -38,6 +38,10 @@ pub(crate) const RANDOM_FUNCTIONS: [&str; 5] =
 /// Metadata of the tables in all data sources.
 #[derive(Clone, Debug, Default)]
 pub struct Schema {
+    /// The names of all tables, as the servers spell them.
+    table_names: HashSet<String>,
+    /// The data sources that are down.
+    unavailable: Vec<Arc<str>>,
     sources: HashMap<Arc<str>, HashMap<String, Table>>,
     /// The data source of each procedure, function and trigger, by its lower-case name.
     programs: HashMap<String, Arc<str>>,
@@ -211,8 +215,12 @@ impl Schema {
             is_invisible: extra.contains("invisible"),
         };
         let tables = self.sources.entry(source.into()).or_default();
-        let table = tables.entry(table.to_lowercase()).or_default();
-        table.columns.push(column);
+        tables
+            .entry(table.to_lowercase())
+            .or_default()
+            .columns
+            .push(column);
+        self.table_names.insert(table);
     }
 
     /// Adds one row of a data source's [`NAMES_QUERY`] result.
@@ -284,6 +292,19 @@ impl Schema {
 
     pub(crate) fn has_programs(&self) -> bool {
         !self.programs.is_empty()
+    }
+
+    /// Names the data sources that are down. Reads that have a choice avoid them.
+    pub fn set_unavailable(&mut self, sources: impl IntoIterator<Item = Arc<str>>) {
+        self.unavailable = sources.into_iter().collect();
+    }
+
+    pub(crate) fn is_available(&self, source: &str) -> bool {
+        !self.unavailable.iter().any(|name| **name == *source)
+    }
+
+    pub(crate) fn table_names(&self) -> impl Iterator<Item = &str> {
+        self.table_names.iter().map(String::as_str)
     }
 
     /// Looks up a table in a data source, ignoring case.

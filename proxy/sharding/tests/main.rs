@@ -8,6 +8,7 @@ mod planning;
 mod privileges;
 mod protection;
 mod route_templates;
+mod rule_changes;
 mod rules;
 
 use diwan_document::{Node, parse};

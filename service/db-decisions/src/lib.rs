@@ -3,6 +3,10 @@
 
 /// Frame class of the requests that proxies send to nodes.
 pub const NODE_CLASS: &str = "diwan.db";
+/// Name of the log that holds the proxies' shared configuration.
+pub const CONFIGURATION_LOG: &str = "db-configuration";
+/// Prefix of the numbered logs whose snapshot records are the proxies' reports, as JSON.
+pub const REPORT_LOG_PREFIX: &str = "db-report-";
 
 pub mod role;
 mod state;

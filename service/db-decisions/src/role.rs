@@ -3,7 +3,7 @@
 
 use axum::{Json, Router};
 use bytes::Bytes;
-use diwan_admin::db::{ProxyList, ProxyLog};
+use diwan_admin::db::{ProxyList, ProxyLog, ProxyReport};
 use diwan_admin::server::{Call, Handlers, Reply};
 use diwan_metrics::Readings;
 use diwan_role::settings::ConfigError;
@@ -13,9 +13,11 @@ use diwan_role::{
 use diwan_service_host::submit_entry;
 use tokio::runtime::Handle;
 
-use crate::{NODE_CLASS, NodeLogs};
+use crate::{CONFIGURATION_LOG, NODE_CLASS, NodeLogStatus, NodeLogs, REPORT_LOG_PREFIX};
 
 const GROUP: &str = "db";
+/// Age of its last report after which a proxy is shown as stopped, in milliseconds.
+const REPORT_AGE_MS_MAX: u64 = 20_000;
 
 const ROUTES: &str = "\
 GET  /db/v1/proxies               list the database proxies that store their XA decisions in this cluster
@@ -92,12 +94,29 @@ impl Running for NodeLogs {
     }
 }
 
+fn report_of(log: &NodeLogStatus) -> Option<ProxyReport> {
+    let mut report: ProxyReport = serde_json::from_str(log.snapshot.as_ref()?).ok()?;
+    let age_ms = diwan_clock::unix_ms().saturating_sub(report.reported_ms);
+    report.running = log.owner.is_some() && age_ms < REPORT_AGE_MS_MAX;
+    Some(report)
+}
+
 async fn proxies(logs: NodeLogs, call: Call) -> Reply<ProxyList> {
     let query = call.list()?;
-    let matches = logs
+    let (report_logs, other_logs): (Vec<_>, Vec<_>) = logs
         .status()
         .into_iter()
-        .filter(|log| query.matches(&log.name));
+        .partition(|log| log.name.starts_with(REPORT_LOG_PREFIX));
+
+    let mut reports: Vec<ProxyReport> = report_logs.iter().filter_map(report_of).collect();
+    reports.retain(|report| query.matches(&report.name));
+    // A proxy that was restarted after a crash has left an older report.
+    reports.sort_by_key(|report| (report.name.clone(), std::cmp::Reverse(report.reported_ms)));
+    reports.dedup_by(|older, newer| older.name == newer.name);
+
+    let matches = other_logs
+        .into_iter()
+        .filter(|log| log.name != CONFIGURATION_LOG && query.matches(&log.name));
     let matches = matches.map(|log| ProxyLog {
         log: log.name,
         owner: log.owner,
@@ -108,6 +127,7 @@ async fn proxies(logs: NodeLogs, call: Call) -> Reply<ProxyList> {
     let page = query.page(matches.collect());
     Ok(Json(ProxyList {
         proxies: page.items,
+        reports,
         more: page.more,
         total: page.total,
     }))

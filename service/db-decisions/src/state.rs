@@ -18,8 +18,8 @@ pub const RESTORED_TERMS: u64 = 1 << 40;
 const LOG_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of blocks, and of snapshot chunks, that one request deletes.
 const CLEAN_MAX: usize = 64;
-/// Maximum number of logs, equal to the number of proxy worker IDs.
-const LOGS_MAX: usize = 1024;
+/// Maximum number of logs: two for each proxy worker ID, and one for the configuration.
+const LOGS_MAX: usize = 2 * 1024 + 1;
 /// Version of the snapshot format.
 const VERSION: u8 = 1;
 
@@ -220,6 +220,8 @@ pub struct NodeLogStatus {
     pub blocks: u64,
     /// Stored size of the log, in bytes.
     pub bytes: u64,
+    /// The current snapshot record.
+    pub snapshot: Option<String>,
 }
 
 /// The decision logs that a node stores for database proxies. Clones are cheap and share their
@@ -267,6 +269,7 @@ impl NodeLogs {
             term: log.seen.term,
             blocks: log.seen.next,
             bytes: log.bytes() as u64,
+            snapshot: log.snapshot.clone(),
         };
         self.all().iter().map(status).collect()
     }

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct ProxyList {
     pub proxies: Vec<ProxyLog>,
+    /// The latest report of each proxy. The filter applies to their names, and the limit does not.
+    pub reports: Vec<ProxyReport>,
     pub more: bool,
     pub total: Option<usize>,
 }
@@ -21,6 +23,26 @@ pub struct ProxyLog {
     pub term: u64,
     pub blocks: u64,
     pub bytes: u64,
+}
+
+/// The state that a proxy reports to its log store every few seconds.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ProxyReport {
+    /// The proxy's host name and its address for clients.
+    pub name: String,
+    /// The version of the rules and the schema that the proxy has applied.
+    pub epoch: u64,
+    pub reported_ms: u64,
+    /// False if the proxy has left or has stopped reporting. The other fields are then out of date.
+    pub running: bool,
+    pub clients: usize,
+    /// The reasons why the proxy is not ready.
+    pub problems: Vec<String>,
+    pub databases: Vec<Database>,
+    /// Up to 100 transactions that are prepared or decided, but have not finished.
+    pub transactions: Vec<OpenTransaction>,
 }
 
 /// The response to `GET /status` at a proxy.
@@ -50,6 +72,8 @@ pub struct ClientCounts {
 pub struct Database {
     pub name: String,
     pub up: bool,
+    pub primary: bool,
+    pub accepts_writes: bool,
     pub lag_seconds: Option<u64>,
     pub connections_used: usize,
     pub connections_idle: usize,

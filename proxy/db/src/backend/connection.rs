@@ -13,6 +13,7 @@ use diwan_sharding::Column;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
+use super::breaker::{Interruptible, Interruption};
 use super::pool::Slot;
 use super::statements::{Statement, Statements};
 use super::variables::{Variables, is_server_maintained, joined};
@@ -136,6 +137,8 @@ pub(crate) struct Backend {
     /// Whether multi-statement queries are enabled.
     pub(super) takes_several: bool,
     is_broken: bool,
+    /// The signal with which the pool's circuit breaker interrupts the connection.
+    interruption: Option<Arc<Interruption>>,
     /// Value of `@@autocommit` on this connection.
     pub(crate) commits_itself: bool,
     /// Transaction state string, as reported by session state tracking.
@@ -221,6 +224,7 @@ impl Backend {
             beginning: None,
             takes_several: true,
             is_broken: false,
+            interruption: None,
             commits_itself: true,
             transaction: Vec::new(),
             is_locked: false,
@@ -245,6 +249,22 @@ impl Backend {
         }
         self.changed.clear();
         Ok(())
+    }
+
+    pub(super) fn allow_interruption(&mut self, interruption: Arc<Interruption>) {
+        self.interruption = Some(interruption.clone());
+        let stream = std::mem::replace(self.packets.stream(), Box::new(tokio::io::empty()));
+        *self.packets.stream() = Box::new(Interruptible {
+            stream,
+            interruption,
+        });
+    }
+
+    /// Returns whether the circuit breaker has made the connection unusable.
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.interruption
+            .as_deref()
+            .is_some_and(Interruption::is_requested)
     }
 
     pub(super) fn lost(&mut self, why: impl ToString) -> BackendError {
@@ -290,6 +310,11 @@ impl Backend {
     /// Marks the connection as broken, so that it is not returned to the pool.
     pub(crate) fn close(&mut self) {
         self.is_broken = true;
+    }
+
+    /// Closes the connection in such a way that the server does not log it as aborted.
+    pub(crate) async fn quit(mut self) {
+        let _ = self.send(&[Command::QUIT]).await;
     }
 
     /// Releases large buffers and marks the connection as idle.
@@ -480,9 +505,40 @@ impl Backend {
     pub(crate) async fn each_row(
         &mut self,
         sql: &[u8],
-        mut visit: impl FnMut(&[String], Vec<Option<Vec<u8>>>),
+        visit: impl FnMut(&[String], Vec<Option<Vec<u8>>>),
     ) -> Result<(), BackendError> {
         self.send_query(sql).await?;
+        self.read_rows(visit).await
+    }
+
+    /// Reads the response to a query of [`Self::send_control`], and returns the values of its only
+    /// row. NULL becomes an empty string.
+    pub(crate) async fn finish_control_row<const N: usize>(
+        &mut self,
+    ) -> Result<[String; N], BackendError> {
+        let mut values = Vec::new();
+        match timeout(CONTROL_WITHIN, self.read_rows(|_, row| values = row)).await {
+            Ok(outcome) => outcome?,
+            Err(elapsed) => return Err(self.lost(elapsed)),
+        }
+
+        let values = <[_; N]>::try_from(values).map_err(|_| self.lost("unexpected result"))?;
+        Ok(values.map(|value| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned()))
+    }
+
+    /// Runs an internal query that has one row. NULL becomes an empty string.
+    pub(crate) async fn control_row<const N: usize>(
+        &mut self,
+        sql: &str,
+    ) -> Result<[String; N], BackendError> {
+        self.send_control(&[sql]).await?;
+        self.finish_control_row().await
+    }
+
+    async fn read_rows(
+        &mut self,
+        mut visit: impl FnMut(&[String], Vec<Option<Vec<u8>>>),
+    ) -> Result<(), BackendError> {
         if let ResponseStart::Columns(definitions) = self.answer().await? {
             let name = |payload: &Bytes| {
                 String::from_utf8_lossy(&Column::read(payload).unwrap_or_default().name)

@@ -6,13 +6,14 @@
 //! core therefore wakes no other thread. `maxPoolSize` applies to all cores together, so cores
 //! borrow connections from each other once it is reached.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
+use super::breaker::{Breaker, INTERRUPTED};
 use super::connection::{Backend, BackendError, Kind};
 use super::variables::Variables;
 use crate::DataSource;
@@ -24,6 +25,7 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 
 struct SourcePool {
     source: DataSource,
+    breaker: Arc<Breaker>,
     /// Permits for sessions to check out a connection.
     free: Arc<Semaphore>,
     /// Permits to open further connections.
@@ -36,12 +38,14 @@ struct SourcePool {
 /// A permit for one open connection to a data source, tied to a core.
 pub(super) struct Slot {
     core: usize,
-    _opened: OwnedSemaphorePermit,
+    opened: OwnedSemaphorePermit,
 }
 
 /// Connection pools of all data sources.
 pub(crate) struct Pool {
     places: Vec<SourcePool>,
+    /// Whether another pool has replaced this one, which then keeps no idle connections.
+    is_retired: AtomicBool,
 }
 
 /// Connection counts of a data source.
@@ -54,9 +58,13 @@ pub struct PoolCounts {
 }
 
 impl Pool {
-    pub(crate) fn new(sources: &[DataSource]) -> Self {
+    pub(crate) fn new(
+        sources: &[DataSource],
+        breakers: impl Iterator<Item = Arc<Breaker>>,
+    ) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let place = |source: &DataSource| SourcePool {
+        let place = |(source, breaker): (&DataSource, _)| SourcePool {
+            breaker,
             source: source.clone(),
             free: Arc::new(Semaphore::new(source.connections_max)),
             unopened: Arc::new(Semaphore::new(source.connections_max)),
@@ -64,7 +72,8 @@ impl Pool {
             command_bytes_max: AtomicUsize::new(usize::MAX),
         };
         Self {
-            places: sources.iter().map(place).collect(),
+            places: sources.iter().zip(breakers).map(place).collect(),
+            is_retired: AtomicBool::new(false),
         }
     }
 
@@ -106,13 +115,22 @@ impl Pool {
             });
         };
         loop {
+            if place.breaker.is_open() {
+                return Err(BackendError::Away {
+                    name: place.source.name.as_str().into(),
+                    why: INTERRUPTED.into(),
+                });
+            }
+
             let found = place.find(core, kind, variables).await;
             let is_new = found.is_err();
             let mut backend = match found {
                 Ok(backend) => backend,
                 Err(slot) => {
+                    let interruption = place.breaker.register();
                     let mut backend =
                         Box::pin(Backend::connect(number, &place.source, kind)).await?;
+                    backend.allow_interruption(interruption);
                     backend.slot = Some(slot);
                     backend
                 }
@@ -135,9 +153,14 @@ impl Pool {
 
     /// Returns a connection to the pool, or closes it if a response or a transaction is pending.
     pub(crate) fn give(&self, mut backend: Backend) {
-        if !backend.is_clean() || !backend.commits_itself {
+        let slots = &self.places[backend.source].unopened;
+        let is_own = |slot: &Slot| Arc::ptr_eq(slot.opened.semaphore(), slots);
+        let is_current =
+            backend.slot.as_ref().is_some_and(is_own) && !self.is_retired.load(Relaxed);
+        if !is_current || !backend.is_clean() || !backend.commits_itself {
             return;
         }
+
         backend.rest();
         let permit = backend.permit.take();
         let core = backend.slot.as_ref().map_or(0, |slot| slot.core);
@@ -148,8 +171,16 @@ impl Pool {
     /// Closes connections that have exceeded the idle timeout.
     pub(crate) fn tidy(&self) {
         for mut idle in self.places.iter().flat_map(SourcePool::all_idle) {
-            idle.retain(|backend| backend.idle_since.elapsed() < IDLE_MAX);
+            idle.retain(|backend| {
+                backend.idle_since.elapsed() < IDLE_MAX && !backend.is_interrupted()
+            });
         }
+    }
+
+    /// Closes the idle connections now, and the others when they are returned.
+    pub(crate) fn retire(&self) {
+        self.is_retired.store(true, Relaxed);
+        (0..self.places.len()).for_each(|number| self.close_idle(number));
     }
 
     /// Closes all idle connections of a data source.
@@ -183,8 +214,8 @@ impl SourcePool {
             if let Some(own) = best(self.idle(core)) {
                 return Ok(own);
             }
-            if let Ok(_opened) = self.unopened.clone().try_acquire_owned() {
-                return Err(Slot { core, _opened });
+            if let Ok(opened) = self.unopened.clone().try_acquire_owned() {
+                return Err(Slot { core, opened });
             }
             if let Some(lent) = self.all_idle().find_map(best) {
                 return Ok(lent);

@@ -1,23 +1,17 @@
 //! A logical database: its planner, and the data sources behind the names in its rules.
 
-use std::collections::HashMap;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use diwan_mysql::ServerError;
-use diwan_sharding::{
-    DDL_RECORD_PREFIX, Keys, NAMES_QUERY, Options, Planner, SCHEMA_QUERY, Schema,
-};
+use diwan_sharding::{Keys, Options, Planner};
 
+use super::schemas::Schemas;
 use super::{Cluster, ReadPreference, Replicas};
-use crate::backend::{Backend, BackendError};
 use crate::login::database_denied;
 use crate::{LogicalDatabase, Settings, User};
 
 /// Maximum size of the statement caches of all logical databases together, in bytes.
 const PLAN_CACHE_BYTES: usize = 32 << 20;
-
-type Rows = Vec<Vec<Option<Vec<u8>>>>;
 
 /// The data source or replica group to which a name in the rules resolves.
 enum Route {
@@ -29,7 +23,7 @@ impl Route {
     fn primary(&self) -> usize {
         match self {
             Self::Source(source) => *source,
-            Self::Group(group) => group.primary,
+            Self::Group(group) => group.primary(),
         }
     }
 }
@@ -37,13 +31,10 @@ impl Route {
 pub(crate) struct Database {
     pub(crate) name: String,
     pub(crate) planner: Planner,
-    /// Indexes of the data sources that are not replicas, in ascending order.
-    pub(crate) primaries: Vec<usize>,
     /// Names of the databases on the servers.
     pub(crate) physical: Vec<String>,
     routes: Vec<(Arc<str>, Route)>,
-    /// The most recent results of the two schema queries, by data source.
-    schemas: Mutex<HashMap<usize, [Rows; 2]>>,
+    pub(super) schemas: Mutex<Schemas>,
 }
 
 impl Database {
@@ -64,7 +55,6 @@ impl Database {
         };
         let numbers = own.sources.iter().map(|(_, number)| *number);
         let physical: Vec<String> = numbers
-            .clone()
             .map(|number| settings.sources[number].database.clone())
             .collect();
         let options = Options {
@@ -82,9 +72,6 @@ impl Database {
                 Some(keys) => planner.with_keys(keys),
                 None => planner,
             },
-            primaries: numbers
-                .filter(|&number| !settings.sources[number].is_replica)
-                .collect(),
             physical,
             routes: own.rules.sources().iter().map(route).collect(),
             schemas: Mutex::default(),
@@ -102,60 +89,54 @@ impl Database {
         self.route(name).map(Route::primary).ok_or_else(unknown)
     }
 
-    /// Returns whether `source` is a replica in the group `name`.
-    pub(crate) fn is_replica_of(&self, name: &str, source: usize) -> bool {
-        matches!(self.route(name), Some(Route::Group(group)) if group.replicas.contains(&source))
+    /// Returns each name of the planner, with its current primary.
+    pub(super) fn shards(&self) -> impl Iterator<Item = (&Arc<str>, usize)> {
+        self.routes
+            .iter()
+            .map(|(name, route)| (name, route.primary()))
     }
 
-    /// Returns the number of DDL statements that have changed only some of their shards.
-    pub(crate) fn unfinished_ddl(&self) -> usize {
-        let schemas = self.schemas.lock().unwrap_or_else(PoisonError::into_inner);
-        let tables = schemas
-            .values()
-            .flat_map(|[columns, _]| columns.chunk_by(|one, other| one.first() == other.first()));
-        let names = tables.filter_map(|columns| columns[0].first()?.as_ref());
-        names
-            .filter(|name| name.starts_with(DDL_RECORD_PREFIX.as_bytes()))
-            .count()
+    /// Returns the current primaries, in ascending order.
+    pub(crate) fn primaries(&self) -> Vec<usize> {
+        let mut primaries: Vec<usize> = self.shards().map(|(_, primary)| primary).collect();
+        primaries.sort_unstable();
+        primaries.dedup();
+        primaries
     }
 
-    /// Stores the schema of a data source, and returns whether it has changed.
-    fn update_schema(&self, source: usize, results: [Rows; 2]) -> bool {
-        let mut schemas = self.schemas.lock().unwrap_or_else(PoisonError::into_inner);
-        if schemas.get(&source) == Some(&results) {
-            return false;
+    /// Returns all data sources behind a name of the planner.
+    pub(super) fn members(&self, name: &str) -> &[usize] {
+        match self.route(name) {
+            Some(Route::Source(source)) => std::slice::from_ref(source),
+            Some(Route::Group(group)) => &group.members,
+            None => &[],
         }
-        schemas.insert(source, results);
-        let mut schema = Schema::default();
-        for (name, route) in &self.routes {
-            let results = schemas.get(&route.primary()).into_iter().flatten();
-            for (rows, add) in results.zip([Schema::add, Schema::add_name]) {
-                for row in rows {
-                    add(
-                        &mut schema,
-                        name,
-                        &row.iter().map(Option::as_deref).collect::<Vec<_>>(),
-                    );
-                }
-            }
-        }
-        // Update while holding the lock, so that an older schema cannot overwrite a newer one.
-        self.planner.set_schema(schema);
-        true
+    }
+
+    pub(super) fn groups(&self) -> impl Iterator<Item = &Replicas> {
+        self.routes.iter().filter_map(|(_, route)| match route {
+            Route::Source(_) => None,
+            Route::Group(group) => Some(group),
+        })
     }
 }
 
 impl Cluster {
     /// Returns the data source that should serve a statement for a name of a database's planner.
+    /// `held` lists the data sources to which the session has a connection.
     pub(crate) fn source(
         &self,
         database: &Database,
         name: &str,
         wish: &ReadPreference,
+        held: impl Iterator<Item = usize>,
     ) -> Result<usize, ServerError> {
         match database.route(name) {
             Some(Route::Group(replicas)) => {
-                Ok(replicas.choose(wish, |source| self.health[source].can_answer()))
+                let primary = &self.health[replicas.primary()];
+                Ok(replicas.choose(wish, held, |source| {
+                    self.health[source].can_serve_reads(primary)
+                }))
             }
             _ => database.primary(name),
         }
@@ -208,40 +189,14 @@ impl Cluster {
         self.open_database(user, name).map(Some)
     }
 
-    /// Reads the schema of a data source and updates the planner if it changed.
-    pub(crate) async fn read_schema(&self, backend: &mut Backend) -> Result<(), BackendError> {
-        let owner = self
-            .databases
+    /// Returns a data source for a statement without tables, preferably a reachable primary.
+    pub(crate) fn any_source(&self, database: &Database) -> usize {
+        let primaries = database.primaries();
+        let members = database.groups().flat_map(|group| &group.members);
+        let reachable = primaries
             .iter()
-            .find(|database| database.primaries.contains(&backend.source));
-        let Some(database) = owner else { return Ok(()) };
-        let columns = backend.rows(SCHEMA_QUERY.as_bytes()).await?;
-        let names = backend.rows(NAMES_QUERY.as_bytes()).await?;
-        if database.update_schema(backend.source, [columns, names]) {
-            self.schema_version.fetch_add(1, Relaxed);
-        }
-        Ok(())
-    }
-
-    /// Reads the schemas of these data sources again, on connections without a session's settings.
-    pub(crate) async fn read_schemas(&self, sources: &[usize], core: usize) {
-        for (at, &source) in sources.iter().enumerate() {
-            if sources[..at].contains(&source) {
-                continue;
-            }
-            let read = async {
-                let mut backend = self
-                    .scratch
-                    .take(source, core, Self::own_kind(), &Arc::default())
-                    .await?;
-                self.read_schema(&mut backend).await?;
-                self.scratch.give(backend);
-                Ok::<_, BackendError>(())
-            };
-            // On failure, the monitoring task reads the schema later.
-            if let Err(error) = read.await {
-                tracing::warn!(%error, "failed to read the database schema; will retry later");
-            }
-        }
+            .chain(members)
+            .find(|source| self.health[**source].is_up());
+        *reachable.unwrap_or(&primaries[0])
     }
 }

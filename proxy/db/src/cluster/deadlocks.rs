@@ -7,13 +7,15 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Cluster;
 use crate::backend::{Backend, BackendError};
 
 /// Interval between deadlock checks.
 const PERIOD: Duration = Duration::from_millis(200);
+/// Timeout of a deadlock check, so that a hung server does not block the later ones.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum time that a statement must have been waiting to be included in a deadlock check.
 const SUSPICIOUS: Duration = Duration::from_millis(300);
 /// Query that returns pairs of waiting and blocking connection IDs.
@@ -42,8 +44,9 @@ pub(super) async fn watch(cluster: Weak<Cluster>) {
             connections.clear();
             continue;
         }
-        if let Err(error) = cluster.look_for_deadlock(&mut connections).await {
-            tracing::debug!(%error, "failed to read lock waits for deadlock detection");
+        let outcome = timeout(CHECK_TIMEOUT, cluster.look_for_deadlock(&mut connections)).await;
+        if !matches!(outcome, Ok(Ok(()))) {
+            tracing::debug!(?outcome, "failed to read lock waits for deadlock detection");
             connections.clear();
         }
     }
@@ -78,14 +81,11 @@ impl Cluster {
     ) -> Result<(), BackendError> {
         let (waiting, owners) = self.waiting();
         let mut waits = Vec::new();
-        for source in self.primaries() {
+        for source in self.reachable_primaries() {
             let mut backend = match connections.remove(&source) {
                 Some(backend) => backend,
                 // Bypass the pool, because the waiting sessions may have exhausted it.
-                None => {
-                    let settings = &self.settings.sources[source];
-                    Backend::connect(source, settings, Self::own_kind()).await?
-                }
+                None => self.connect(source).await?,
             };
             let rows = match backend.rows(WAITS.as_bytes()).await {
                 Err(BackendError::Server(_)) => backend.rows(WAITS_MYSQL.as_bytes()).await?,

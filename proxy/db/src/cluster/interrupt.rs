@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::Cluster;
-use crate::backend::{Backend, BackendError};
+use crate::backend::BackendError;
 use crate::session::Visible;
 
 /// Initial delay before `KILL QUERY` is repeated. The delay doubles after each attempt.
@@ -51,8 +51,7 @@ impl Cluster {
         connection: u32,
     ) -> Result<(), BackendError> {
         // Bypass the pool, because the statement may have exhausted it.
-        let settings = &self.settings.sources[source];
-        let mut backend = Backend::connect(source, settings, Self::own_kind()).await?;
+        let mut backend = self.connect(source).await?;
         backend.control(&[format!("KILL QUERY {connection}")]).await
     }
 }

@@ -15,7 +15,7 @@ use crate::login::greeted;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The settings of a new session on the servers.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Defaults {
     /// Default collation ID of each character set.
     pub(crate) collations: HashMap<Vec<u8>, u16>,

@@ -1,240 +1,285 @@
-//! Monitoring of each data source: health checks, replication lag and XA recovery.
+//! Periodic health checks of each data source.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::Weak;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Cluster;
-use crate::DataSource;
-use crate::backend::{Backend, BackendError};
-use crate::xa::{Logs, sweep};
+use super::health::{Availability, Lag};
+use crate::backend::{Backend, BackendError, is_on};
+use crate::live::{LEASE, presence_lock};
 
 /// Interval between checks of a data source, unless its task is woken earlier.
-const PERIOD: Duration = Duration::from_secs(3);
-/// Number of checks between schema reloads, which detect changes made outside this proxy.
-const SCHEMA_PERIODS: u64 = 20;
-/// Timeout of the first check, so that an unreachable database does not block startup.
-const START_WITHIN: Duration = Duration::from_secs(10);
-/// Maximum replication lag at which a replica still serves reads, in seconds.
-const LAG_SECONDS_MAX: u64 = 5;
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum interval between checks.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(50);
+/// Timeout of the login for a check.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout of a check's queries, and separately of its XA recovery.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time without a response after which the statements that wait for a server fail.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// `ER_SPECIFIC_ACCESS_DENIED_ERROR`, and `XAER_RMERR`, which MySQL 8 returns for the same cause.
-const RECOVER_DENIED: [u16; 2] = [1227, 1401];
+/// An SQL expression that distinguishes the servers behind one address.
+pub(super) const SERVER_IDENTITY: &str = "CONCAT_WS(' ', @@hostname, @@port, @@server_id)";
 
-/// Health state of a data source.
-#[derive(Debug, Default)]
-pub(crate) struct Health {
-    is_up: AtomicBool,
-    /// Replication lag in seconds, or [`u64::MAX`] if replication has stopped.
-    lag_seconds: AtomicU64,
-    /// Number of prepared branches that belong to another decision log, which this proxy must not
-    /// resolve.
-    pub(super) foreign: AtomicU64,
-    /// Whether the server of a replica does not report its lag.
-    is_lag_unknown: AtomicBool,
-    /// Whether the data source's account may not run `XA RECOVER`, although recovery needs it.
-    lacks_grant: AtomicBool,
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CheckError {
+    #[error("the server has not responded in time")]
+    Timeout(#[from] Elapsed),
+    #[error(transparent)]
+    Backend(#[from] BackendError),
 }
 
-impl Health {
-    pub(crate) fn is_up(&self) -> bool {
-        self.is_up.load(Relaxed)
-    }
+/// Checks a data source until the cluster is dropped.
+pub(super) async fn monitor(cluster: Weak<Cluster>, source: usize) {
+    let mut connection = None;
+    while let Some(cluster) = cluster.upgrade() {
+        connection = cluster.check(source, connection).await;
+        let health = cluster.health[source].clone();
+        drop(cluster);
 
-    pub(crate) fn lag_seconds(&self) -> u64 {
-        self.lag_seconds.load(Relaxed)
+        sleep(CHECK_INTERVAL_MIN).await;
+        let _ = timeout(CHECK_INTERVAL, health.wake.notified()).await;
     }
+}
 
-    pub(crate) fn is_lag_unknown(&self) -> bool {
-        self.is_lag_unknown.load(Relaxed)
-    }
+/// Removes idle connections and old decisions until the cluster is dropped.
+pub(super) async fn tidy(cluster: Weak<Cluster>) {
+    while let Some(cluster) = cluster.upgrade() {
+        cluster.pool.tidy();
+        cluster.scratch.tidy();
+        let Some(logs) = cluster.recovery_logs.clone() else {
+            drop(cluster);
+            sleep(CHECK_INTERVAL).await;
+            continue;
+        };
 
-    /// Returns whether the data source may serve reads.
-    pub(crate) fn can_answer(&self) -> bool {
-        self.is_up() && self.lag_seconds() <= LAG_SECONDS_MAX
+        cluster.forget_decisions(&logs);
+        let health = cluster.health.clone();
+        drop(cluster);
+        if timeout(CHECK_INTERVAL, logs.adopts.notified())
+            .await
+            .is_ok()
+        {
+            health.iter().for_each(|health| health.wake.notify_one());
+        }
     }
 }
 
 impl Cluster {
-    /// Checks all data sources once, then keeps checking them in the background until the cluster
-    /// is dropped.
-    pub(super) async fn watch(self: &Arc<Self>) {
-        let mut first = JoinSet::new();
-        for source in 0..self.settings.sources.len() {
-            let cluster = self.clone();
-            first.spawn(async move {
-                let mut backend = None;
-                let looked = timeout(START_WITHIN, cluster.look(source, &mut backend, 0)).await;
-                if looked.is_err() {
-                    backend = None;
-                }
-                (source, backend)
-            });
-        }
-        while let Some(looked) = first.join_next().await {
-            let Ok((source, mut backend)) = looked else {
-                continue;
-            };
-            let cluster = Arc::downgrade(self);
-            tokio::spawn(async move {
-                for look in 1.. {
-                    let Some(cluster) = cluster.upgrade() else {
-                        return;
-                    };
-                    let adopts = async {
-                        match &cluster.logs {
-                            Some(logs) => logs.adopts.notified().await,
-                            None => std::future::pending().await,
-                        }
-                    };
-                    tokio::select! {
-                        () = adopts => {}
-                        () = cluster.wakes[source].notified() => {}
-                        () = sleep(PERIOD) => {}
-                    }
-                    cluster.look(source, &mut backend, look).await;
-                }
-            });
-        }
-    }
-
-    /// Returns a description of the missing grant if two-phase commits on a data source could not
-    /// be recovered.
-    pub(crate) fn missing_grant(&self, source: usize) -> Option<String> {
-        let DataSource { name, user, .. } = &self.settings.sources[source];
-        self.health[source].lacks_grant.load(Relaxed).then(|| {
-            format!("the account of {name} cannot run XA RECOVER, which two-phase commit requires: GRANT XA_RECOVER_ADMIN ON *.* TO {user}")
-        })
-    }
-
-    /// Checks a data source once and updates its health state.
-    async fn look(&self, source: usize, backend: &mut Option<Backend>, look: u64) {
+    /// Checks a data source once, and returns the connection for the next check.
+    async fn check(&self, source: usize, connection: Option<Backend>) -> Option<Backend> {
+        let started = Instant::now();
         let health = &self.health[source];
-        let outcome = self.try_look(source, backend, look).await;
-        let is_up = outcome.is_ok();
-        if health.is_up.swap(is_up, Relaxed) != is_up || look == 0 {
-            let name = &self.settings.sources[source].name;
-            match &outcome {
-                Ok(()) => tracing::info!(database = name, "database is reachable"),
-                Err(error) => tracing::warn!(database = name, %error, "database is unreachable"),
-            }
+        let was_up = health.is_up();
+
+        let is_reused = connection.is_some();
+        let mut outcome = self.try_check(source, connection).await;
+        // The server may have closed only this connection.
+        if is_reused && matches!(outcome, Err(CheckError::Backend(_))) {
+            outcome = self.try_check(source, None).await;
         }
-        if !is_up {
-            *backend = None;
-            // The pooled connections will be stale when the database recovers.
-            self.pool.close_idle(source);
-            self.scratch.close_idle(source);
+
+        match &outcome {
+            Ok(_) if was_up => {}
+            Ok(_) => tracing::info!(
+                database = self.settings.sources[source].name,
+                "database is reachable"
+            ),
+            Err(error) => self.record_failure(source, error, started),
         }
-        if source == 0 {
-            self.pool.tidy();
-            self.scratch.tidy();
-            if let Some(logs) = &self.logs {
-                logs.tidy();
-            }
-        }
+        self.publish_availability(source);
+        health.checked.send_replace(Some(started));
+        outcome.ok().flatten()
     }
 
-    async fn try_look(
+    fn record_failure(&self, source: usize, error: &CheckError, started: Instant) {
+        let health = &self.health[source];
+        if !health.is_down() {
+            tracing::warn!(database = self.settings.sources[source].name, %error, "database is unreachable");
+        }
+        health.accepts_writes.store(false, Relaxed);
+
+        let mut observed = health.observed();
+        observed.availability = Availability::Down;
+        let earlier_silence = observed.silent_since.take();
+        // A server that returns an error, such as "Too many connections", may still serve the
+        // existing connections.
+        if !matches!(error, CheckError::Backend(BackendError::Server(_))) {
+            observed.silent_since = earlier_silence.or(Some(started));
+            self.close_idle(source);
+        }
+        drop(observed);
+
+        if earlier_silence.is_some_and(|since| since.elapsed() > SILENCE_MAX) {
+            health.breaker.interrupt_all();
+            // A refused connection fails quickly by itself, and succeeds as soon as the server is back.
+            if matches!(error, CheckError::Timeout(_)) {
+                health.breaker.open();
+            }
+        }
+        self.update_role(source);
+    }
+
+    async fn try_check(
         &self,
         source: usize,
-        kept: &mut Option<Backend>,
-        look: u64,
-    ) -> Result<(), BackendError> {
-        let is_new = kept.is_none();
-        let mut backend = match kept.take() {
-            Some(backend) => backend,
-            None => {
-                let settings = &self.settings.sources[source];
-                Backend::connect(source, settings, Self::own_kind()).await?
-            }
-        };
-        if self.settings.sources[source].is_replica {
-            self.measure_lag(&mut backend).await?;
-        } else if let Some(logs) = &self.logs {
-            self.recover(logs, &mut backend).await?;
-        }
-        if is_new || look.is_multiple_of(SCHEMA_PERIODS) {
-            let found = backend.number(b"SELECT @@max_allowed_packet").await?;
-            let bytes_max = found.map_or(usize::MAX, |bytes| bytes as usize);
-            self.pool.limit_commands(source, bytes_max);
-            self.scratch.limit_commands(source, bytes_max);
-            self.read_schema(&mut backend).await?;
-        }
-        *kept = Some(backend);
-        Ok(())
-    }
-
-    async fn recover(&self, logs: &Logs, backend: &mut Backend) -> Result<(), BackendError> {
-        let (source, swept) = (backend.source, sweep(logs, backend).await);
+        connection: Option<Backend>,
+    ) -> Result<Option<Backend>, CheckError> {
+        let started = Instant::now();
         let health = &self.health[source];
-        let is_denied = swept.as_ref().is_err_and(|error| {
-            error
-                .number()
-                .is_some_and(|it| RECOVER_DENIED.contains(&it))
-        });
-        // With one primary, every commit has a single phase and leaves nothing to recover.
-        let lacks_grant = is_denied && self.settings.primaries().count() > 1;
-        if !health.lacks_grant.swap(lacks_grant, Relaxed)
-            && let Some(problem) = self.missing_grant(source)
-        {
-            tracing::error!("the proxy is not ready: {problem}");
-        }
-        if is_denied {
-            return Ok(());
-        }
-        let swept = swept?;
-        let counters = &self.counters;
-        counters.committed_late.fetch_add(swept.committed, Relaxed);
-        counters
-            .rolled_back_late
-            .fetch_add(swept.rolled_back, Relaxed);
-        counters.lost.fetch_add(swept.lost, Relaxed);
-        counters.unconfirmed.fetch_add(swept.unconfirmed, Relaxed);
-        counters.inherited.fetch_add(swept.inherited, Relaxed);
-        if health.foreign.swap(swept.foreign, Relaxed) < swept.foreign {
-            tracing::warn!(
-                database = self.settings.sources[source].name,
-                branches = swept.foreign,
-                "database has prepared transactions of a proxy with a different decision \
-                     log; run `diwan db tx list` to see them"
-            );
+        let mut backend = match connection {
+            Some(backend) => backend,
+            None => timeout(CONNECT_TIMEOUT, self.connect_for_checks(source)).await??,
+        };
+
+        let identity = timeout(CHECK_TIMEOUT, self.observe(&mut backend)).await??;
+        self.lease.extend(started);
+        if !self.update_role(source) {
+            return Ok(Some(backend));
         }
 
-        Ok(())
+        // A read-only server may be a replica by now, whose branches only replication may finish.
+        // The next check connects again, because the address may lead to its successor.
+        if health.observed().availability == Availability::ReadOnly {
+            health.accepts_writes.store(false, Relaxed);
+            backend.quit().await;
+            return Ok(None);
+        }
+
+        let former = health.observed().writer.replace(identity.clone());
+        if former.is_some_and(|former| former != identity) {
+            tracing::warn!(database = %backend.name, server = identity, "the address leads to a new primary");
+            health.accepts_writes.store(false, Relaxed);
+            health.breaker.interrupt_all();
+            self.counters.primary_changes.fetch_add(1, Relaxed);
+        }
+
+        if let Some(logs) = &self.recovery_logs {
+            timeout(CHECK_TIMEOUT, self.recover(logs, &mut backend)).await??;
+        }
+        health.observed().swept_at = Some(started);
+        health
+            .accepts_writes
+            .store(self.update_role(source), Relaxed);
+        Ok(Some(backend))
     }
 
-    /// Updates the lag of a replica. A replica whose lag is unknown continues to serve reads.
-    async fn measure_lag(&self, backend: &mut Backend) -> Result<(), BackendError> {
-        let mut lag = backend
+    async fn connect_for_checks(&self, source: usize) -> Result<Backend, BackendError> {
+        let mut backend = self.connect(source).await?;
+        // The server releases the presence lock of a proxy that has stopped.
+        backend
+            .control(&[format!("SET SESSION wait_timeout = {}", LEASE.as_secs())])
+            .await?;
+        Ok(backend)
+    }
+
+    /// Records the state of a server, and returns its identity.
+    async fn observe(&self, backend: &mut Backend) -> Result<String, BackendError> {
+        let source = backend.source;
+        let presence = self.lease.proxy_id().map_or("1".to_owned(), |id| {
+            format!(
+                "IF(IS_FREE_LOCK('{0}'), GET_LOCK('{0}', 0), 1)",
+                presence_lock(id)
+            )
+        });
+        let sql = format!(
+            "SELECT @@read_only, @@global.max_allowed_packet, {SERVER_IDENTITY}, {presence}"
+        );
+        let [read_only, packet_bytes_max, identity, _] = backend.control_row(&sql).await?;
+
+        let packet_bytes_max = packet_bytes_max.parse().unwrap_or(usize::MAX);
+        self.pool.limit_commands(source, packet_bytes_max);
+        self.scratch.limit_commands(source, packet_bytes_max);
+
+        let lag = if self.primaries().contains(&source) {
+            Lag::Seconds(0)
+        } else {
+            self.measure_lag(backend).await?
+        };
+
+        let health = &self.health[source];
+        health.breaker.close();
+        let mut observed = health.observed();
+        observed.availability = if is_on(&read_only) {
+            Availability::ReadOnly
+        } else {
+            Availability::Writable
+        };
+        observed.lag = lag;
+        observed.silent_since = None;
+        if lag.is_acceptable() {
+            observed.current_at = Some(Instant::now());
+        }
+        Ok(identity)
+    }
+
+    async fn measure_lag(&self, backend: &mut Backend) -> Result<Lag, BackendError> {
+        let mut status = backend
             .column(b"SHOW SLAVE STATUS", "Seconds_Behind_Master")
             .await;
         // MySQL 8.4 and later support only the new name of the statement.
-        if lag
+        if status
             .as_ref()
             .is_err_and(|error| error.number() == Some(1064))
         {
-            lag = backend
+            status = backend
                 .column(b"SHOW REPLICA STATUS", "Seconds_Behind_Source")
                 .await;
         }
-        let seconds = match lag {
-            Ok(Some(seconds)) => Ok(seconds
-                .and_then(|it| String::from_utf8_lossy(&it).parse().ok())
-                .unwrap_or(u64::MAX)),
-            Ok(None) => Err("the server reports no replication".to_owned()),
-            Err(BackendError::Server(error)) => Err(error.to_string()),
+
+        let why = match status {
+            Ok(Some(seconds)) => {
+                let seconds = seconds.and_then(|text| String::from_utf8_lossy(&text).parse().ok());
+                return Ok(seconds.map_or(Lag::Stopped, Lag::Seconds));
+            }
+            Ok(None) => "the server reports no replication".to_owned(),
+            Err(BackendError::Server(error)) => error.to_string(),
             Err(error) => return Err(error),
         };
-        let health = &self.health[backend.source];
-        if !health.is_lag_unknown.swap(seconds.is_err(), Relaxed)
-            && let Err(why) = &seconds
-        {
+
+        // A former primary receives no changes until an operator has made it a replica.
+        if self.is_expected_writable(backend.source) {
+            return Ok(Lag::Stopped);
+        }
+        if self.health[backend.source].observed().lag != Lag::Unknown {
             tracing::warn!(database = %backend.name, why, "cannot read the lag of a replica; it serves reads even if it is out of date");
         }
-        health.lag_seconds.store(seconds.unwrap_or(0), Relaxed);
-        Ok(())
+        Ok(Lag::Unknown)
+    }
+
+    /// Returns whether another proxy is still connected to any reachable data source.
+    pub(crate) async fn is_proxy_connected(&self, proxy_id: &str) -> bool {
+        let sql = format!("SELECT IS_FREE_LOCK('{}')", presence_lock(proxy_id));
+        for source in self
+            .settings
+            .active_sources()
+            .filter(|source| self.health[*source].is_up())
+        {
+            if self
+                .query_once(source, &sql)
+                .await
+                .is_ok_and(|is_free| is_free == ["0"])
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Runs a query with one row on a new connection.
+    pub(super) async fn query_once<const N: usize>(
+        &self,
+        source: usize,
+        sql: &str,
+    ) -> Result<[String; N], CheckError> {
+        let mut backend = timeout(CONNECT_TIMEOUT, self.connect(source)).await??;
+        let row = timeout(CHECK_TIMEOUT, backend.control_row(sql)).await??;
+        backend.quit().await;
+        Ok(row)
     }
 }

@@ -128,6 +128,9 @@ impl Reader {
                 (Some(name), _) => name.clone(),
                 (None, Some(first)) => (1, first.database.clone()),
             };
+            if section.name.is_some() && name.is_empty() {
+                self.error(&section.file, line, "databaseName is empty");
+            }
             if databases
                 .iter()
                 .any(|other| other.name.eq_ignore_ascii_case(&name))
@@ -141,6 +144,12 @@ impl Reader {
             let (groups, rules) = self.rules(section);
             let mut own = Vec::new();
             for source in &section.sources {
+                let written = groups.iter().find(|group| group.primary == source.name);
+                let read = groups
+                    .iter()
+                    .find(|group| group.replicas.contains(&source.name));
+                let shard = written.or(read).map_or(&source.name, |group| &group.name);
+
                 own.push((source.name.clone(), sources.len()));
                 sources.push(DataSource {
                     // The decision log and the metrics identify a data source by its name.
@@ -149,9 +158,8 @@ impl Reader {
                     } else {
                         source.name.clone()
                     },
-                    is_replica: groups
-                        .iter()
-                        .any(|group| group.replicas.contains(&source.name)),
+                    is_replica: written.is_none() && read.is_some(),
+                    shard: format!("{name}.{shard}"),
                     ..source.clone()
                 });
             }
@@ -201,7 +209,8 @@ impl Reader {
     }
 
     fn rules(&mut self, section: &Section) -> (Vec<Group>, Rules) {
-        let (file, mut groups) = (&section.file, Vec::new());
+        let file = &section.file;
+        let mut groups: Vec<Group> = Vec::new();
         for rule in section.rules.iter().filter(|rule| is_group_rule(rule)) {
             for group in read_groups(rule, &mut |line, text| self.error(file, line, text)) {
                 for name in group.replicas.iter().chain([&group.primary]) {
@@ -212,6 +221,13 @@ impl Reader {
                             format!("{}: unknown data source {name}", group.name),
                         );
                     }
+                }
+                if let Some(other) = groups.iter().find(|other| group.competes_with(other)) {
+                    let text = format!(
+                        "{} and {} share a data source, which followPrimary does not allow",
+                        other.name, group.name
+                    );
+                    self.error(file, rule.line, text);
                 }
                 groups.push(group);
             }

@@ -18,6 +18,38 @@ pub struct Group {
     pub in_transaction: InTransaction,
     /// Algorithm that selects a replica.
     pub balancer: LoadBalancer,
+    /// Whether the only writable member becomes the primary.
+    pub follows_primary: bool,
+}
+
+impl Group {
+    fn members(&self) -> impl Iterator<Item = &String> {
+        self.replicas.iter().chain([&self.primary])
+    }
+
+    /// Returns whether a member of one group could become the primary of the other.
+    pub(super) fn competes_with(&self, other: &Self) -> bool {
+        let is_shared = |name: &String| other.members().any(|member| member == name);
+        (self.follows_primary || other.follows_primary) && self.members().any(is_shared)
+    }
+}
+
+/// Returns whether a group has the keys of a release before 5.4. Those read from the primary in a
+/// transaction, unless the type of the load balancer has a prefix that selects replicas.
+fn defaults_to_primary(rule: &Node, group: &Node) -> bool {
+    let has_old_keys = ["staticStrategy", "props", "primaryDataSourceName"]
+        .iter()
+        .any(|key| group.get(key).is_some());
+    let name = group
+        .get("loadBalancerName")
+        .map(text_of)
+        .unwrap_or_default();
+    let kind = rule
+        .get("loadBalancers")
+        .and_then(|all| all.get(&name)?.get("type"));
+    let kind = kind.map(text_of).unwrap_or_default().to_ascii_uppercase();
+
+    has_old_keys && !kind.starts_with("TRANSACTION_") && !kind.starts_with("FIXED_REPLICA_")
 }
 
 /// Routing of reads inside a transaction that has not written yet.
@@ -105,6 +137,7 @@ pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) ->
         }
         let in_transaction = match &*text("transactionalReadQueryStrategy") {
             "PRIMARY" => InTransaction::Primary,
+            "" if defaults_to_primary(rule, &entry.node) => InTransaction::Primary,
             // With DYNAMIC, ShardingSphere's default, each read of a transaction may see a
             // different snapshot. Diwan always keeps one replica for the whole transaction.
             "" | "DYNAMIC" | "FIXED" => InTransaction::Replica,
@@ -149,12 +182,21 @@ pub(super) fn read_groups(rule: &Node, problem: &mut impl FnMut(u32, String)) ->
                 }
             }
         };
+        let follows_primary = match &*text("followPrimary") {
+            "true" => true,
+            "" | "false" => false,
+            other => {
+                wrong(format!("followPrimary must be true or false, not {other}"));
+                continue;
+            }
+        };
         groups.push(Group {
             name: entry.key.clone(),
             primary,
             replicas,
             in_transaction,
             balancer,
+            follows_primary,
         });
     }
     groups

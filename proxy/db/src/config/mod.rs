@@ -3,14 +3,17 @@
 
 mod authority;
 mod database;
+mod file;
 mod groups;
 mod reader;
 mod url;
 
 use std::fmt;
 
+pub(crate) use file::{ConfigFile, edit_database, export_database, fingerprint};
 pub use groups::{Group, InTransaction, LoadBalancer};
 pub use reader::load;
+pub(crate) use reader::read_files;
 
 use diwan_mysql::rsa::PublicKey;
 use diwan_net::ClientTls;
@@ -99,8 +102,11 @@ pub struct DataSource {
     pub allows_tls: bool,
     /// Assignments of session variables for each new connection, or an empty string.
     pub session_variables: String,
-    /// Whether the data source is a replica in a read-write splitting group.
+    /// Whether the data source is configured only as a replica in read-write splitting groups.
     pub is_replica: bool,
+    /// A name that all servers with the same rows have in common: `DATABASE.GROUP`, or
+    /// `DATABASE.NAME` outside a group.
+    pub shard: String,
 }
 
 /// Source of the server's public key, used when the server requires the full password over a
@@ -174,6 +180,12 @@ pub struct Settings {
     pub users: Vec<User>,
     /// Limits for queries that combine the rows of several shards on one server.
     pub budget: Budget,
+    /// The `worker-id` of the SNOWFLAKE key generators.
+    pub worker: Option<u16>,
+    /// Whether a change to these settings is rejected if it would misplace existing rows.
+    pub verifies_changes: bool,
+    /// The files from which the settings were read.
+    pub(crate) files: Vec<ConfigFile>,
 }
 
 impl Settings {
@@ -186,8 +198,39 @@ impl Settings {
         }
     }
 
-    /// Returns the indexes of the data sources that are not replicas.
-    pub(crate) fn primaries(&self) -> impl Iterator<Item = usize> {
-        (0..self.sources.len()).filter(|&number| !self.sources[number].is_replica)
+    /// Returns the indexes of the data sources that a logical database uses.
+    pub(crate) fn active_sources(&self) -> impl Iterator<Item = usize> {
+        let sources = self.databases.iter().flat_map(|database| &database.sources);
+        sources.map(|(_, index)| *index)
+    }
+
+    /// Gives each data source the index that it has in `former`, so that sessions can keep their
+    /// connections. Removed data sources stay in the list, but no database refers to them.
+    pub(crate) fn keep_indexes(&mut self, former: &[DataSource]) {
+        let mut sources = former.to_vec();
+        for (_, index) in self
+            .databases
+            .iter_mut()
+            .flat_map(|database| &mut database.sources)
+        {
+            let source = self.sources[*index].clone();
+            let is_same =
+                |other: &DataSource| other.name == source.name && other.has_location_of(&source);
+            if let Some(position) = sources.iter().position(is_same) {
+                *index = position;
+                sources[position] = source;
+            } else {
+                *index = sources.len();
+                sources.push(source);
+            }
+        }
+        self.sources = sources;
+    }
+}
+
+impl DataSource {
+    /// Returns whether both data sources name the same database at the same address.
+    pub(crate) fn has_location_of(&self, other: &Self) -> bool {
+        self.address == other.address && self.database == other.database
     }
 }

@@ -7,7 +7,7 @@ use diwan_document::{Entry, Node, TAG, Value, parse};
 
 use super::authority::Mapping;
 use super::database::Section;
-use super::{Budget, Diagnostic, Settings, Severity, TransactionKind, User};
+use super::{Budget, ConfigFile, Diagnostic, Settings, Severity, TransactionKind, User};
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
@@ -44,6 +44,9 @@ pub(super) struct Reader {
     /// The databases of each user, or `None` if all users may use all databases.
     pub(super) mappings: Option<Vec<Mapping>>,
     budget: Budget,
+    worker: Option<u16>,
+    skips_verification: bool,
+    files: Vec<ConfigFile>,
 }
 
 /// Loads a configuration file, or a directory with `global.yaml` and `database-*.yaml`.
@@ -56,6 +59,19 @@ pub fn load(path: &Path) -> Result<(Settings, Vec<Diagnostic>), Vec<Diagnostic>>
     for file in reader.files(path) {
         reader.file(&file);
     }
+    finish(reader, path)
+}
+
+/// Like [`load`], but for the contents of the files.
+pub(crate) fn read_files(files: &[ConfigFile]) -> Result<Settings, Vec<Diagnostic>> {
+    let mut reader = Reader::default();
+    for file in files {
+        reader.text(Path::new(&file.name), &file.text);
+    }
+    finish(reader, Path::new("configuration")).map(|(settings, _)| settings)
+}
+
+fn finish(mut reader: Reader, path: &Path) -> Result<(Settings, Vec<Diagnostic>), Vec<Diagnostic>> {
     if reader.users.is_empty() {
         reader.error(path, 1, "authority.users: at least one user is required");
     }
@@ -81,6 +97,9 @@ pub fn load(path: &Path) -> Result<(Settings, Vec<Diagnostic>), Vec<Diagnostic>>
         transactions: reader.transactions,
         users: reader.users,
         budget: reader.budget,
+        worker: reader.worker,
+        verifies_changes: !reader.skips_verification,
+        files: reader.files,
     };
     Ok((settings, reader.problems))
 }
@@ -146,13 +165,19 @@ impl Reader {
                 .map_err(|error| error.to_string())
                 .and_then(|bytes| without_foreign_comments(&bytes)),
         };
-        let root = match text.map(|text| parse(&text, true)) {
-            Ok(Ok(root)) => root,
-            Ok(Err(malformed)) => {
-                return self.error(file, malformed.line, malformed.problem);
-            }
-            Err(why) => return self.error(file, 1, why),
+        match text {
+            Ok(text) => self.text(file, &text),
+            Err(why) => self.error(file, 1, why),
+        }
+    }
+
+    fn text(&mut self, file: &Path, text: &str) {
+        let root = match parse(text, true) {
+            Ok(root) => root,
+            Err(malformed) => return self.error(file, malformed.line, malformed.problem),
         };
+        self.files.push(ConfigFile::new(file, &root));
+
         // ShardingSphere ships example files that consist only of comments.
         if !matches!(root.value, Value::Map(_) | Value::Null) {
             return self.error(
@@ -196,7 +221,23 @@ impl Reader {
             tag if RULES_WITHOUT_EFFECT.contains(&tag) => {
                 self.ignored(&section.file, rule.line, &format!("!{tag}"))
             }
-            _ => section.rules.push(rule.clone()),
+            _ => {
+                self.worker_id(&section.file, rule);
+                section.rules.push(rule.clone());
+            }
+        }
+    }
+
+    /// Reads the `worker-id` of a rule's key generators, which all use one ID.
+    fn worker_id(&mut self, file: &Path, rule: &Node) {
+        let generators = entries(rule.get("keyGenerators")).iter();
+        for node in generators.filter_map(|entry| entry.node.get("props")?.get("worker-id")) {
+            let worker = text_of(node).parse().ok().filter(|worker| *worker < 1024);
+            self.worker = self.worker.or(worker);
+            if worker.is_none() || worker != self.worker {
+                let text = "worker-id is ignored: the proxy uses the first one between 0 and 1023";
+                self.problem(file, node.line, text, Severity::Warning);
+            }
         }
     }
 
@@ -218,6 +259,10 @@ impl Reader {
             let limit = match &*entry.key {
                 "federation-max-rows" => &mut self.budget.rows,
                 "federation-max-bytes" => &mut self.budget.bytes,
+                "verify-rule-changes" => {
+                    self.skips_verification = text_of(&entry.node) == "false";
+                    continue;
+                }
                 key => {
                     others.push(key);
                     continue;

@@ -11,6 +11,10 @@ impl DataSource {
     /// Returns the settings of a single connection to the server of a JDBC URL.
     pub(crate) fn from_url(url: &str, user: &str, password: &str) -> Result<Self, String> {
         let (address, database) = place(url).ok_or("expected jdbc:mysql://HOST:PORT/DATABASE")?;
+        if address.contains(',') {
+            return Err("several hosts are not supported; define a data source for each host, and a !READWRITE_SPLITTING group with followPrimary: true".into());
+        }
+
         Ok(Self {
             name: database.clone(),
             address,
@@ -24,6 +28,7 @@ impl DataSource {
                 && option(url, "sslMode").is_none_or(|mode| mode.eq_ignore_ascii_case("PREFERRED")),
             session_variables: session_variables(url),
             is_replica: false,
+            shard: String::new(),
         })
     }
 
@@ -183,6 +188,8 @@ mod tests {
             Some(("db:3306".into(), "x".into()))
         );
         assert_eq!(place("jdbc:postgresql://db/x"), None);
+        let two_hosts = DataSource::from_url("jdbc:mysql://a:1,b:2/x", "", "");
+        assert!(two_hosts.is_err_and(|why| why.contains("followPrimary")));
         let url = |options: &str| format!("jdbc:mysql://db:3306/x?{options}");
         let tls = |options: &str| tls_of(&url(options));
         assert!(tls("useSSL=false").is_ok_and(|tls| tls.is_none()));

@@ -264,6 +264,7 @@ OQIDAQAB
                 allows_tls: false,
                 session_variables: String::new(),
                 is_replica: false,
+                shard: String::new(),
             };
             let greeting = Greeting {
                 version: b"8.4.0".to_vec(),

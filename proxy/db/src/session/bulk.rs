@@ -62,14 +62,14 @@ impl Session {
     /// Acquires all connections that the batch needs, in data source order. In row order, two
     /// sessions could deadlock, each holding the last connection that the other needs.
     async fn take_all(&mut self, sql: &[u8], mut bulk: Bulk<'_>) -> Result<(), CommandError> {
-        let (mut sources, all) = (BTreeSet::new(), self.database.primaries.len());
+        let (mut sources, all) = (BTreeSet::new(), self.database.primaries().len());
         while sources.len() < all
             && let Some(row) = bulk.row().map_err(wrong_arguments)?
         {
             let stored = self.protect(sql, &row)?;
             // A write that needs a read first may reach any data source.
             let Ok(plan) = self.plan(&stored.sql, &stored.parameters) else {
-                sources.extend(self.database.primaries.iter().copied());
+                sources.extend(self.database.primaries());
                 break;
             };
             let (Access::Write, Action::Run { parts, .. }) = (plan.access, plan.action) else {

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use diwan_mysql::{Capabilities, Change, ChangeUser, Command as Code, Done, ServerError, Status};
-use diwan_sharding::{Command, Format, first_statement};
+use diwan_sharding::{Command, DistSql, Format, first_statement};
 
 use super::client::Ending;
 use super::comments::resolved;
@@ -19,6 +19,14 @@ impl Session {
         let Some((code, argument)) = payload.split_first() else {
             return Err(unknown());
         };
+        // These commands have no response that could carry an error.
+        if !matches!(
+            *code,
+            Code::QUIT | Code::STMT_CLOSE | Code::STMT_SEND_LONG_DATA
+        ) {
+            self.refresh().await?;
+        }
+
         match *code {
             Code::QUIT => return Ok(Next::End),
             Code::QUERY => return self.query(&payload.slice(1..)).await,
@@ -105,6 +113,7 @@ impl Session {
             if rest.is_empty() {
                 return Ok(Next::Command);
             }
+            self.refresh().await?;
         }
     }
 
@@ -113,6 +122,10 @@ impl Session {
             return Err(ServerError::new(1065, b"42000", "Query was empty").into());
         }
         let sql = resolved(sql, self.cluster.dialect, &self.context);
+        if let Some(statement) = DistSql::parse(&sql, &self.context)? {
+            return Box::pin(self.run_distsql(statement)).await;
+        }
+
         self.choose_database(&sql)?;
         self.protected_statement(&sql, None).await
     }
@@ -147,20 +160,10 @@ impl Session {
                 if self.has_table_locks() {
                     self.unlock_tables().await?;
                 }
-                self.begin(read_only, snapshot);
                 if snapshot {
-                    // `WITH CONSISTENT SNAPSHOT` must start the transaction on all primaries now,
-                    // not on first use.
-                    for source in self.database.primaries.clone() {
-                        match self.take(source).await {
-                            Ok(held) => self.keep(held),
-                            Err(error) => {
-                                let trouble = self.fail(error).await;
-                                self.roll_back().await;
-                                return Err(trouble);
-                            }
-                        }
-                    }
+                    Box::pin(self.begin_snapshot(read_only)).await?;
+                } else {
+                    self.begin(read_only, false);
                 }
             }
             Command::Commit { chain, release } => {

@@ -18,20 +18,24 @@ mod comments;
 mod cursor;
 mod databases;
 mod definitions;
+mod distsql;
 mod error;
 mod federation;
 mod keys;
+mod literals;
 mod locks;
 mod merge;
 mod parameters;
 mod prepared;
 mod privileges;
 mod protection;
+mod refresh;
 mod registry;
 mod result_filter;
 mod savepoint;
 mod settings;
 mod show;
+mod snapshot;
 mod statement;
 mod transaction;
 mod user_variables;
@@ -53,6 +57,7 @@ use tokio::time::{Sleep, sleep, sleep_until};
 use crate::User;
 use crate::backend::{Backend, BackendError, Kind, Variables};
 use crate::cluster::{Cluster, Database};
+use crate::live::Live;
 use crate::packets::Packets;
 use crate::xa::Branch;
 
@@ -86,6 +91,8 @@ enum Next {
 }
 
 pub(crate) struct Session {
+    live: Arc<Live>,
+    /// The configuration for the current command.
     cluster: Arc<Cluster>,
     client: Client,
     /// Index of the worker thread that runs the session.
@@ -129,6 +136,7 @@ impl Drop for Session {
 
 impl Session {
     pub(crate) fn new(
+        live: Arc<Live>,
         cluster: Arc<Cluster>,
         packets: Packets,
         (id, peer): (u32, SocketAddr),
@@ -156,6 +164,7 @@ impl Session {
             kind: Kind::new(client.capabilities, login.charset),
             selected: None,
             database: cluster.databases[0].clone(),
+            live,
             cluster,
             client,
             core,
@@ -277,7 +286,9 @@ impl Session {
     }
 
     fn tell(&mut self, mut error: ServerError) {
-        error.text = self.client.names.message(&error.text);
+        if error.number != distsql::CHANGE_FAILED {
+            error.text = self.client.names.message(&error.text);
+        }
         self.context.row_count = -1;
         self.cluster.counters.errors.fetch_add(1, Relaxed);
         tracing::debug!(session = self.visible.id, %error, "command failed");
@@ -430,6 +441,12 @@ impl Session {
     fn forget_notes(&mut self) {
         self.notes.clear();
         self.own_warnings = 0;
+    }
+
+    /// Adds a warning of the proxy to the current statement.
+    fn warn(&mut self, text: String) {
+        self.note("Warning", &ServerError::new(1105, b"HY000", text));
+        self.own_warnings += 1;
     }
 
     fn note(&mut self, level: &str, error: &ServerError) {

@@ -117,14 +117,6 @@ impl Registry {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns an empty registry that continues this one's ID sequence.
-    pub(crate) fn next(&self) -> Self {
-        Self {
-            next: AtomicU32::new(self.next.load(Relaxed)),
-            sessions: Mutex::default(),
-        }
-    }
-
     /// Allocates a connection ID for a handshake.
     pub(crate) fn number(&self) -> u32 {
         loop {

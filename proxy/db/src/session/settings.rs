@@ -93,7 +93,7 @@ impl Session {
                 }
                 Target::Transaction { session: false } => self.characteristics(value)?,
                 Target::Global(_) => {
-                    for source in self.database.primaries.clone() {
+                    for source in self.database.primaries() {
                         self.tell_server(source, &joined(&[b"SET ", &sql[..]]))
                             .await?;
                     }
@@ -147,10 +147,13 @@ impl Session {
     }
 
     /// Returns the data source for statements without a table: one that the session already holds,
-    /// or else the first primary.
+    /// or else a reachable one.
     fn any_source(&self) -> usize {
-        let first = self.database.primaries.first().copied().unwrap_or(0);
-        self.held.keys().next().copied().unwrap_or(first)
+        self.held
+            .keys()
+            .next()
+            .copied()
+            .unwrap_or_else(|| self.cluster.any_source(&self.database))
     }
 
     /// Returns the value to assign to a variable that the proxy manages, in upper case.

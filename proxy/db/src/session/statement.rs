@@ -7,17 +7,25 @@ use diwan_mysql::{Done, Parameter, ServerError, Status};
 use diwan_sharding::{
     Access, Action, Command, Format, FoundRows, Guard, LastId, Merge, Part, Plan, Rejection,
 };
+use futures_util::future::join_all;
 
 use super::client::{Client, Ending};
-
+use super::literals::with_literals;
 use super::parameters::execute_payload;
-use super::transaction::TransactionMode;
+use super::transaction::{Scope, TransactionMode};
 use super::{CommandError, Session};
 use crate::backend::{Backend, BackendError, ResponseStart, Row};
 use crate::cluster::ReadPreference;
 
 /// The errors of a query that the shards cannot answer, or whose merge needs too much memory.
 const UNMERGEABLE: [u16; 2] = [1235, 1038];
+
+/// The errors that an outdated schema can cause: an unknown column, a wrong number of values, and
+/// an unknown table.
+const SCHEMA_ERRORS: [u16; 3] = [1054, 1136, 1146];
+/// The errors of a server that is shutting down, of a lost connection, and of an unreachable server.
+const CONNECTION_ERRORS: [u16; 3] = [1053, 1158, 1429];
+const READ_ONLY: u16 = 1290;
 
 /// Returns the value of FOUND_ROWS() after a query on `backend` has sent this many rows.
 pub(super) async fn found_rows(
@@ -161,6 +169,13 @@ impl Session {
         let (ending, done) = match plan {
             // A statement that contains only comments succeeds without running.
             Err(rejection) if rejection.number == 1065 => (Ending::Ok, Done::default()),
+            Ok(Plan {
+                action: Action::Session(Command::Set(_)),
+                ..
+            }) if parameters.is_some_and(|all| !all.is_empty()) => {
+                let sql = with_literals(sql, parameters.unwrap_or_default(), &self.context)?;
+                return Box::pin(self.statement(&sql, None)).await;
+            }
             // The rare paths are boxed, so that they do not enlarge the future of every statement.
             Ok(Plan {
                 action: Action::Session(command),
@@ -191,10 +206,17 @@ impl Session {
         sql: &[u8],
         parameters: Option<&[Parameter]>,
     ) -> Result<(Ending, Done), CommandError> {
-        match self.attempt(plan, sql, parameters).await? {
-            Ok(response) => Ok(response),
-            Err(rejection) => Box::pin(self.federate(sql, parameters, rejection)).await,
+        let outcome = match self.attempt(plan, sql, parameters).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(rejection)) => Box::pin(self.federate(sql, parameters, rejection)).await,
+            Err(error) => Err(error),
+        };
+
+        if matches!(&outcome, Err(CommandError::Told(error)) if SCHEMA_ERRORS.contains(&error.number))
+        {
+            Box::pin(self.cluster.read_suspect_schemas(&self.database, self.core)).await;
         }
+        outcome
     }
 
     /// Executes a plan. The inner error means that the statement was rejected before it had any
@@ -243,6 +265,13 @@ impl Session {
         let Action::Run { parts, .. } = &plan.action else {
             return Ok((Ending::Ok, Done::default()));
         };
+        let _permit = (plan.access == Access::Write)
+            .then(|| self.cluster.write_gate.admit(sql))
+            .transpose()?;
+        if plan.access != Access::Read {
+            self.wait_for_primaries(parts).await?;
+        }
+
         // DDL commits implicitly, except for DDL on temporary tables.
         if plan.access == Access::Define && (!plan.pins_connection || !plan.changes_schema) {
             Box::pin(self.commit_or_tell()).await?;
@@ -255,11 +284,13 @@ impl Session {
         // statement.
         let is_special = plan.access != Access::Define && self.next_characteristics.is_some();
         let is_own = self.transaction.is_none() && (is_divided || is_special);
-        let sources = self.sources(parts, plan.access)?;
+        let mut sources = self.sources(parts, plan.access)?;
         if is_own {
             self.begin(false, false);
         }
-        let mut outcome = self.run_parts(&plan, &sources, sql, parameters).await;
+        let mut outcome = self
+            .run_on_healthy_sources(&plan, parts, &mut sources, sql, parameters)
+            .await;
         // A statement that has failed may also have left state on its connections.
         if plan.pins_connection {
             self.pin(&sources, sql);
@@ -274,9 +305,84 @@ impl Session {
             Box::pin(self.roll_back()).await;
         }
         if plan.changes_schema && !plan.pins_connection {
-            Box::pin(self.cluster.read_schemas(&sources, self.core)).await;
+            Box::pin(self.publish_schema(&sources)).await;
         }
         outcome
+    }
+
+    async fn wait_for_primaries(&self, parts: &[Part]) -> Result<(), CommandError> {
+        for parts in parts.chunk_by(|one, other| one.source == other.source) {
+            let name = &parts[0].source;
+            let primary = self.database.primary(name)?;
+            if !self.cluster.health(primary).accepts_writes() {
+                Box::pin(self.cluster.wait_for_primary(&self.database, name)).await?;
+                self.require_connections()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the parts of a plan. A read outside a transaction is repeated once if its server fails
+    /// and another one can serve it.
+    async fn run_on_healthy_sources(
+        &mut self,
+        plan: &Plan,
+        parts: &[Part],
+        sources: &mut Vec<usize>,
+        sql: &[u8],
+        parameters: Option<&[Parameter]>,
+    ) -> Result<(Ending, Done), CommandError> {
+        let is_plain_read = plan.access == Access::Read && plan.last_id != LastId::OnServer;
+        let mut may_repeat = is_plain_read && self.transaction.is_none();
+        let results = self.client.results;
+        loop {
+            let shares_server =
+                || (1..sources.len()).any(|part| sources[..part].contains(&sources[part]));
+            let has_snapshot = is_plain_read && shares_server() && self.begin_statement_snapshot();
+            let outcome = self.run_parts(plan, sources, sql, parameters).await;
+            if has_snapshot {
+                Box::pin(self.roll_back()).await;
+            }
+
+            let Err(CommandError::Told(error)) = &outcome else {
+                return outcome;
+            };
+            if error.number == READ_ONLY {
+                self.discard_connections(sources);
+            }
+            if !may_repeat
+                || results != self.client.results
+                || !CONNECTION_ERRORS.contains(&error.number)
+            {
+                return outcome;
+            }
+
+            self.release();
+            join_all(
+                sources
+                    .iter()
+                    .map(|source| self.cluster.health(*source).recheck()),
+            )
+            .await;
+            let others = self.sources(parts, plan.access)?;
+            if others == *sources {
+                return outcome;
+            }
+            *sources = others;
+            may_repeat = false;
+        }
+    }
+
+    /// Closes the unused connections to servers that may have become read-only. Their addresses may
+    /// lead to new primaries by now.
+    fn discard_connections(&mut self, sources: &[usize]) {
+        self.held.retain(|source, held| {
+            !sources.contains(source) || held.branch.is_some() || held.pin.is_some()
+        });
+        for source in sources {
+            self.cluster.close_idle(*source);
+            self.cluster.wake(*source);
+        }
     }
 
     /// Runs the parts of a plan, and reads what they have left on their connections before another
@@ -375,18 +481,20 @@ impl Session {
     ) -> Result<Vec<usize>, CommandError> {
         let wish = ReadPreference {
             access,
-            is_in_transaction: self.transaction.is_some(),
-            needs_primary: self
-                .held
-                .values()
-                .any(|held| held.has_changed || held.pin.is_some()),
+            is_in_transaction: self.is_in_transaction(),
+            needs_primary: self.scope() == Some(Scope::Snapshot)
+                || self
+                    .held
+                    .values()
+                    .any(|held| held.has_changed || held.pin.is_some()),
         };
         let source = |part: &Part| {
-            let chosen = self.cluster.source(&self.database, &part.source, &wish)?;
-            // A transaction keeps its replica so that it reads one consistent snapshot.
-            let is_replica = |source: &usize| self.database.is_replica_of(&part.source, *source);
-            let kept = self.held.keys().copied().find(is_replica);
-            Ok(kept.filter(|_| is_replica(&chosen)).unwrap_or(chosen))
+            Ok(self.cluster.source(
+                &self.database,
+                &part.source,
+                &wish,
+                self.held.keys().copied(),
+            )?)
         };
         parts.iter().map(source).collect()
     }
@@ -474,7 +582,7 @@ impl Session {
     /// Converts a database error into the client's error, and rolls back the transaction if it
     /// cannot continue.
     pub(crate) async fn fail(&mut self, error: BackendError) -> CommandError {
-        let was_in_transaction = self.transaction.is_some();
+        let was_in_transaction = self.is_in_transaction();
         let error = match error.number() {
             // The proxy interrupted the statement to break a deadlock across databases, so report a
             // deadlock.

@@ -17,7 +17,19 @@ pub(crate) enum TransactionMode {
     Plain(Vec<u8>),
 }
 
+/// The purpose of a transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// An ordinary transaction, which data sources join on first use.
+    Ordinary,
+    /// A consistent snapshot of the primaries, which no further data source may join.
+    Snapshot,
+    /// The common snapshot of the queries of one read. The client is not in a transaction.
+    Statement,
+}
+
 pub(crate) struct Transaction {
+    scope: Scope,
     pub(crate) manner: TransactionMode,
     /// Characteristics specified by `SET TRANSACTION`.
     characteristics: Option<Vec<u8>>,
@@ -87,6 +99,7 @@ impl Session {
             }
         };
         self.transaction = Some(Transaction {
+            scope: Scope::Ordinary,
             manner,
             characteristics,
             savepoints: Vec::new(),
@@ -96,13 +109,33 @@ impl Session {
         self.show_status();
     }
 
+    pub(super) fn scope(&self) -> Option<Scope> {
+        self.transaction
+            .as_ref()
+            .map(|transaction| transaction.scope)
+    }
+
+    pub(super) fn set_scope(&mut self, scope: Scope) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.scope = scope;
+        }
+        self.show_status();
+    }
+
+    /// Returns whether a transaction is open that is more than the snapshot of one read.
+    pub(super) fn is_in_transaction(&self) -> bool {
+        self.scope().is_some_and(|scope| scope != Scope::Statement)
+    }
+
     /// Updates the session status flags that are sent with each response.
     pub(crate) fn show_status(&mut self) {
         let mut status = self.client.status & Status::MORE_RESULTS;
         if self.commits_itself {
             status |= Status::AUTOCOMMIT;
         }
-        if let Some(transaction) = &self.transaction {
+        if let Some(transaction) = &self.transaction
+            && self.is_in_transaction()
+        {
             status |= Status::IN_TRANSACTION;
             if transaction.is_read_only {
                 status |= Status::READ_ONLY;
@@ -132,6 +165,12 @@ impl Session {
                 "the connection was lost, together with the transaction's changes on it".into();
             return Err(BackendError::Lost { name, why });
         }
+        if transaction.scope == Scope::Snapshot {
+            let name = held.backend.name.clone();
+            let why = "it was not a reachable primary when the snapshot was taken; start a new transaction".into();
+            return Err(BackendError::Away { name, why });
+        }
+
         let mut all = Vec::new();
         if !held.backend.commits_itself {
             all.push(b"SET SESSION autocommit = 1".to_vec());
@@ -177,7 +216,9 @@ impl Session {
         let Some(transaction) = self.transaction.take() else {
             return;
         };
-        self.cluster.counters.rolled_back.fetch_add(1, Relaxed);
+        if transaction.scope != Scope::Statement {
+            self.cluster.counters.rolled_back.fetch_add(1, Relaxed);
+        }
         self.undo_all().await;
         drop(transaction);
         self.show_status();
@@ -189,7 +230,9 @@ impl Session {
             if let Some(mut held) = self.held.remove(&source) {
                 if undo(&mut held).await {
                     self.held.insert(source, held);
-                } else if let Some(pin) = &held.pin {
+                    continue;
+                }
+                if let Some(pin) = &held.pin {
                     self.lost_pin = Some(pin.clone());
                 }
                 self.cluster.wake(source);
@@ -268,8 +311,7 @@ impl Session {
                     "Committed; the commit will be retried on these databases: {}",
                     sources.join(", ")
                 );
-                self.note("Warning", &ServerError::new(1105, b"HY000", text));
-                self.own_warnings += 1;
+                self.warn(text);
                 Ok(())
             }
             Outcome::RolledBack(error) | Outcome::Unknown(error) => Err(CommandError::Told(error)),

@@ -272,7 +272,7 @@ async fn finish(world: Arc<Simulation>, proxy: usize, database: usize, logs: Arc
             Ok(swept) => *world.ended_late.lock().unwrap() += swept.committed + swept.rolled_back,
             Err(_) => line = None,
         }
-        logs.tidy();
+        logs.tidy(|_| tokio::time::Instant::now());
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use diwan_mysql::ServerError;
 
+use super::pause::wait_for_resumption;
 use super::server::{Server, say};
 use super::{Branch, LogError, Participant, Undecided};
 use crate::backend::BackendError;
@@ -125,10 +126,13 @@ async fn commit_together<S: Server>(
     let id = undecided.id;
     let prepare =
         |branch: &Branch| vec![format!("XA END {branch}"), format!("XA PREPARE {branch}")];
-    let prepared = on_all(parts, prepare).await;
+    let prepared = match run_and_check(parts, prepare).await {
+        Ok(true) => Box::pin(wait_for_resumption(parts)).await,
+        outcome => outcome.map(drop),
+    };
     // No decision exists yet, so rolling back is safe. Recovery rolls back any prepared branch that
     // cannot be reached now.
-    if let Some(error) = prepared.into_iter().find_map(Result::err) {
+    if let Err(error) = prepared {
         undo_all(parts).await;
         tracing::info!(transaction = %id, %error, "rolled back the transaction because a database could not prepare it");
         return rolled_back(error.number().unwrap_or(1180), &error);
@@ -194,6 +198,51 @@ async fn commit_together<S: Server>(
     } else {
         Outcome::CommittedLate(late)
     }
+}
+
+/// Runs statements on all branches, and returns whether any server has paused commits afterwards.
+///
+/// Fails if a server is read-only. It still prepares branches then, but its successor may have
+/// stopped replicating from it and would never receive them.
+pub(super) async fn run_and_check<S: Server>(
+    parts: &mut [Part<'_, S>],
+    statements: impl Fn(&Branch) -> Vec<String>,
+) -> Result<bool, BackendError> {
+    let mut requests = Vec::with_capacity(parts.len());
+    for part in parts.iter_mut() {
+        let all = statements(&part.branch);
+        let sent = match part.server.tell(&all).await {
+            Ok(()) => part.server.request_readiness().await,
+            Err(error) => Err(error),
+        };
+        requests.push(sent.map(|()| all.len()));
+    }
+
+    // All responses are read even after an error, because the connections must still roll back.
+    let mut is_any_paused = Ok(false);
+    for (part, request) in parts.iter_mut().zip(requests) {
+        let is_paused = async { read_check(part, request?).await }.await;
+        is_any_paused =
+            is_any_paused.and_then(|is_earlier_paused| Ok(is_paused? || is_earlier_paused));
+    }
+    is_any_paused
+}
+
+async fn read_check<S: Server>(
+    part: &mut Part<'_, S>,
+    statement_count: usize,
+) -> Result<bool, BackendError> {
+    let executed = part.server.hear(statement_count).await;
+    if let Err(lost @ BackendError::Lost { .. }) = executed {
+        return Err(lost);
+    }
+
+    let readiness = executed.and(part.server.read_readiness().await)?;
+    if readiness.is_read_only && part.has_changed {
+        let text = format!("{} has become read-only", part.server.name());
+        return Err(ServerError::new(READ_ONLY, b"HY000", text).into());
+    }
+    Ok(readiness.paused_by.is_some())
 }
 
 /// Sends statements to all branches before waiting for any response, so that the databases work in

@@ -196,9 +196,9 @@ impl Decisions {
         self.ledger().open()
     }
 
-    /// Removes decisions that are no longer needed.
-    pub(crate) fn tidy(&self) {
-        let forgotten = self.ledger().forget(Instant::now());
+    /// Removes decisions that are no longer needed. See [`Ledger::forget`].
+    pub(crate) fn tidy(&self, swept_at: impl Fn(&str) -> Instant) {
+        let forgotten = self.ledger().forget(swept_at);
         for id in forgotten {
             // A failure is harmless: the next owner of the log finds these transactions finished.
             let _ = self.writer.send(Request::Forget(id));

@@ -106,10 +106,10 @@ impl Logs {
         }
     }
 
-    /// Adds databases on which transactions may have branches.
-    pub(crate) fn add_databases(&self, names: &BTreeSet<String>) {
+    /// Replaces the databases on which transactions may have branches.
+    pub(crate) fn set_databases(&self, names: BTreeSet<String>) {
         if let Some(shared) = &self.shared {
-            lock(&shared.databases).extend(names.iter().cloned());
+            *lock(&shared.databases) = names;
         }
     }
 
@@ -190,8 +190,8 @@ impl Logs {
     }
 
     /// Removes decisions that are no longer needed from all logs.
-    pub(crate) fn tidy(&self) {
-        self.all().iter().for_each(|log| log.tidy());
+    pub(crate) fn tidy(&self, swept_at: impl Fn(&str) -> Instant) {
+        self.all().iter().for_each(|log| log.tidy(&swept_at));
     }
 
     /// Waits until a local log fails, after which only a restart can determine its decisions. Never

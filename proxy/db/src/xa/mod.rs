@@ -15,6 +15,7 @@ mod decisions;
 mod disk;
 mod id;
 mod logs;
+mod pause;
 mod resolution;
 mod server;
 mod shared;
@@ -26,12 +27,15 @@ pub use disk::OpenError;
 pub(crate) use id::Branch;
 pub use id::TransactionId;
 pub(crate) use logs::Logs;
+pub(crate) use pause::{CommitPause, PauseError};
 pub(crate) use resolution::{Participant, Resolution};
 pub(crate) use server::Server;
 pub use shared::{LogFuture, LogStore, SharedLogs};
-pub(crate) use sweep::{End, end, sweep};
+pub(crate) use sweep::{End, end, sweep_shard};
 
 #[cfg(test)]
 pub(crate) use decisions::{Decisions, Opened, Request, Writer};
 #[cfg(test)]
 pub(crate) use server::say;
+#[cfg(test)]
+pub(crate) use sweep::sweep;

@@ -38,6 +38,8 @@ pub(crate) struct Ledger {
     live: BTreeSet<TransactionId>,
     /// Transactions decided to commit, each with the participants that have not confirmed yet.
     decided: BTreeMap<TransactionId, Vec<Participant>>,
+    /// The data sources that have confirmed each decided transaction.
+    confirmed: BTreeMap<TransactionId, Vec<String>>,
     /// Transactions committed on all databases, with the time of completion.
     over: VecDeque<(Instant, TransactionId)>,
     /// First epoch for which no decision can be missing.
@@ -72,7 +74,11 @@ impl Ledger {
             return;
         };
         let before = participants.len();
-        participants.retain(|participant| participant.source != source);
+        let confirmed = participants.extract_if(.., |participant| participant.source == source);
+        self.confirmed
+            .entry(id)
+            .or_default()
+            .extend(confirmed.map(|participant| participant.source));
         // Start the retention time only once, even if a branch is confirmed repeatedly.
         if participants.is_empty() && before > 0 {
             self.over.push_back((now, id));
@@ -80,15 +86,21 @@ impl Ledger {
     }
 
     /// Removes the decisions whose retention time has passed and returns their IDs.
-    pub(crate) fn forget(&mut self, now: Instant) -> Vec<TransactionId> {
+    ///
+    /// `swept_at` returns the start of the last recovery on a data source's shard. Time passes only
+    /// up to that moment, because a replica that is promoted later may lack the last commits.
+    pub(crate) fn forget(&mut self, swept_at: impl Fn(&str) -> Instant) -> Vec<TransactionId> {
         let mut forgotten = Vec::new();
-        while let Some((since, id)) = self.over.front().copied()
-            && now.saturating_duration_since(since) >= REMEMBERED
-        {
-            self.over.pop_front();
-            self.decided.remove(&id);
-            forgotten.push(id);
-        }
+        self.over.retain(|(since, id)| {
+            let mut sources = self.confirmed.get(id).into_iter().flatten();
+            let is_needed = sources.any(|source| swept_at(source) < *since + REMEMBERED);
+            if !is_needed {
+                self.decided.remove(id);
+                self.confirmed.remove(id);
+                forgotten.push(*id);
+            }
+            is_needed
+        });
         forgotten
     }
 
@@ -184,11 +196,19 @@ mod tests {
             ledger.open(),
             [(old, vec!["b".into()]), (own, vec!["a".into()])]
         );
-        assert!(ledger.forget(now + REMEMBERED).is_empty());
+        assert!(ledger.forget(|_| now + REMEMBERED).is_empty());
         ledger.finish(old, "b", now);
-        assert!(ledger.forget(now).is_empty());
+        assert!(ledger.forget(|_| now).is_empty());
+        let during_failover = |source: &str| {
+            if source == "b" {
+                now
+            } else {
+                now + 9 * REMEMBERED
+            }
+        };
+        assert!(ledger.forget(during_failover).is_empty());
         assert_eq!(ledger.fate(old, 2), Resolution::Commit);
-        assert_eq!(ledger.forget(now + REMEMBERED), [old]);
+        assert_eq!(ledger.forget(|_| now + REMEMBERED), [old]);
         assert_eq!(ledger.fate(old, 2), Resolution::Rollback);
     }
 }

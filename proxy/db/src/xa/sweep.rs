@@ -19,8 +19,10 @@ const TRIES: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Branch counts from one recovery sweep of a database.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sweep {
+    /// The branches that were prepared at the start.
+    pub(crate) listed: Vec<Branch>,
     pub(crate) committed: u64,
     pub(crate) rolled_back: u64,
     /// Branches that were decided to commit but were rolled back by the server.
@@ -39,10 +41,10 @@ pub(crate) struct Sweep {
 impl Sweep {
     /// Records that a decided branch has disappeared, unless its commit has been confirmed or it
     /// changed no rows.
-    fn count_absent(&mut self, log: &Decisions, id: TransactionId, database: &str) {
-        if !log.has_written(id, database) {
+    fn count_absent(&mut self, log: &Decisions, id: TransactionId, members: &[&str]) {
+        let Some(database) = members.iter().find(|member| log.has_written(id, member)) else {
             return;
-        }
+        };
         if log.is_inherited(id) {
             self.inherited += 1;
             tracing::debug!(transaction = %id, database, "branch of an earlier run is absent");
@@ -102,14 +104,36 @@ pub(crate) async fn end(
     })
 }
 
-/// Lists the prepared branches of a database and resolves those whose outcome is known.
+/// Sweeps a server that has no replicas.
+#[cfg(test)]
 pub(crate) async fn sweep(logs: &Logs, server: &mut impl Server) -> Result<Sweep, BackendError> {
+    let name = server.name().clone();
+    sweep_shard(logs, server, &[&name]).await
+}
+
+/// Lists the prepared branches of a primary and resolves those whose outcome is known.
+///
+/// `members` names all data sources of its shard. A decision names the primary of its time, and a
+/// promoted replica inherits that primary's branches.
+pub(crate) async fn sweep_shard(
+    logs: &Logs,
+    server: &mut impl Server,
+    members: &[&str],
+) -> Result<Sweep, BackendError> {
     let name = server.name().clone();
     let mut sweep = Sweep::default();
     let logs_now = logs.all();
     // Collect the unfinished transactions before listing the branches. One decided later could be
     // missing from the list and be mistaken for committed.
-    let unfinished: Vec<_> = logs_now.iter().map(|log| log.unfinished(&name)).collect();
+    let unfinished: Vec<Vec<_>> = logs_now
+        .iter()
+        .map(|log| {
+            members
+                .iter()
+                .flat_map(|member| log.unfinished(member))
+                .collect()
+        })
+        .collect();
     let branches = server.branches().await?;
     for branch in &branches {
         // Only the holder of a branch's log can tell whether a commit was decided.
@@ -123,16 +147,18 @@ pub(crate) async fn sweep(logs: &Logs, server: &mut impl Server) -> Result<Sweep
             Resolution::Live => {}
             Resolution::Commit => {
                 let outcome = end(server, branch, true).await?;
-                if outcome == End::Undone && log.has_written(id, &name) {
+                if outcome == End::Undone
+                    && members.iter().any(|member| log.has_written(id, member))
+                {
                     sweep.lost += 1;
                     tracing::error!(transaction = %id, database = %name, "the server rolled back a branch that was decided to commit");
                 } else if outcome == End::Gone {
-                    sweep.count_absent(log, id, &name);
+                    sweep.count_absent(log, id, members);
                 } else {
                     sweep.committed += 1;
                     tracing::info!(transaction = %id, database = %name, "recovery committed a branch");
                 }
-                log.finish(id, &name);
+                members.iter().for_each(|member| log.finish(id, member));
             }
             Resolution::Rollback => {
                 end(server, branch, false).await?;
@@ -147,15 +173,15 @@ pub(crate) async fn sweep(logs: &Logs, server: &mut impl Server) -> Result<Sweep
         for id in unfinished {
             let is_it = |branch: &Branch| (branch.log, branch.id) == (log.name, id);
             if !branches.iter().any(is_it) {
-                sweep.count_absent(log, id, &name);
-                log.finish(id, &name);
+                sweep.count_absent(log, id, members);
+                members.iter().for_each(|member| log.finish(id, member));
             }
         }
         // Keep an adopted log while one of its branches awaits an operator, who can resolve it only
         // on the proxy that holds the log.
         let waits = |it: &Branch| it.log == log.name && log.fate(it.id) == Resolution::Unknown;
         if !branches.iter().any(waits) {
-            logs.swept(log, &name);
+            members.iter().for_each(|member| logs.swept(log, member));
         }
     }
     if sweep.inherited > 0 {
@@ -165,6 +191,7 @@ pub(crate) async fn sweep(logs: &Logs, server: &mut impl Server) -> Result<Sweep
             "branches that an earlier run decided to commit are no longer prepared and are assumed committed: verify them if the database failed over in the meantime"
         );
     }
+    sweep.listed = branches;
     Ok(sweep)
 }
 

@@ -108,6 +108,13 @@ impl Running {
         }
     }
 
+    /// Edits the configuration file and reloads it.
+    pub fn reload(&self, change: impl Fn(String) -> String) -> Result<(), diwan_db::StartError> {
+        let text = std::fs::read_to_string(self.folder.path().join("database-bank.yaml")).unwrap();
+        let (settings, _) = load(&write(self.folder.path(), &change(text))).unwrap();
+        self.runtime.block_on(self.proxy.reload(settings))
+    }
+
     pub fn client(&self) -> Client {
         Client::connect(self.address, "root", "diwan", "bank").unwrap()
     }

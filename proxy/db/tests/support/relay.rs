@@ -19,6 +19,8 @@ pub struct Watch {
 struct State {
     watch: Option<(Watch, Sender<()>)>,
     is_cut: bool,
+    /// The server for new connections, if it has been changed.
+    target: Option<SocketAddr>,
     connections: Vec<TcpStream>,
 }
 
@@ -40,7 +42,7 @@ impl Relay {
                 if state.is_cut {
                     continue;
                 }
-                let Ok(server) = TcpStream::connect(server) else {
+                let Ok(server) = TcpStream::connect(state.target.unwrap_or(server)) else {
                     continue;
                 };
                 client.set_nodelay(true).unwrap();
@@ -68,6 +70,11 @@ impl Relay {
         for connection in self.state.lock().unwrap().connections.drain(..) {
             let _ = connection.shutdown(Shutdown::Both);
         }
+    }
+
+    /// Sends new connections to another server, as a change in DNS would.
+    pub fn redirect(&self, server: SocketAddr) {
+        self.state.lock().unwrap().target = Some(server);
     }
 
     /// Makes the database reachable again.

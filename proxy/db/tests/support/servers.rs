@@ -113,6 +113,18 @@ impl Server {
         }
     }
 
+    /// Freezes the server, so that its connections stay open without a response.
+    pub fn pause(&self) {
+        let pid = std::fs::read_to_string(self.folder.path().join("pid")).unwrap();
+        assert!(
+            Command::new("sh")
+                .args(["-c", &format!("kill -STOP {pid}")])
+                .status()
+                .unwrap()
+                .success()
+        );
+    }
+
     pub fn address(&self) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], self.port))
     }

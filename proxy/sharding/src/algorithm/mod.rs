@@ -89,6 +89,19 @@ impl Algorithm {
         }
     }
 
+    /// Returns whether this algorithm gives the same result for all keys that `former` accepts.
+    pub(crate) fn extends(&self, former: &Self) -> bool {
+        let (Self::Interval(new), Self::Interval(old)) = (self, former) else {
+            return self == former;
+        };
+        let ends_later = new.to.is_none() || old.to.is_some() && new.to >= old.to;
+        ends_later
+            && Interval {
+                to: old.to,
+                ..*new.clone()
+            } == **old
+    }
+
     /// Returns the target for the key values, or `None` if that target does not exist and no row
     /// can match.
     pub(crate) fn exact(

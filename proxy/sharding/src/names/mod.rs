@@ -426,12 +426,19 @@ pub(crate) fn place<'s>(
 ) -> (TableLocation, Option<&'s schema::Table>) {
     let at = |source: usize, table: &str| schema.table(rules.sources.get(source)?, table);
     if let Some(table) = rules.table(name) {
-        let node = &rules.tables[table].nodes[0];
-        return (TableLocation::Sharded(table), at(node.source, &node.table));
+        // The schema of a data source is missing if it has been down since the start.
+        let mut nodes = rules.tables[table].nodes.iter();
+        return (
+            TableLocation::Sharded(table),
+            nodes.find_map(|node| at(node.source, &node.table)),
+        );
     }
     let lower = name.to_lowercase();
     if rules.broadcast.contains(&lower) {
-        return (TableLocation::Broadcast, at(0, name));
+        return (
+            TableLocation::Broadcast,
+            (0..rules.sources.len()).find_map(|source| at(source, name)),
+        );
     }
     let named = rules
         .single

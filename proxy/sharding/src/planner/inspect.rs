@@ -194,7 +194,8 @@ impl Request<'_> {
         {
             return Ok(self.show_tables(inspection, edits));
         }
-        let (mut source, mut merge) = (self.rules.default_source, Merge::Pass);
+        let mut source = self.available_source(self.rules.default_source);
+        let mut merge = Merge::Pass;
         if let Some(table) = inspection.table.filter(|_| !is_elsewhere) {
             let physical;
             (source, physical) = self.physical_tables(table).swap_remove(0);

@@ -85,6 +85,26 @@ impl<'a> Request<'a> {
         self.rules.sources.get(source).map_or("", |name| name)
     }
 
+    /// Returns the data source for a statement that all could serve. A plain read avoids `preferred`
+    /// while that is down. Locks and writes never move, because all sessions must agree on them.
+    pub(super) fn available_source(&self, preferred: usize) -> usize {
+        let is_available = |source: &usize| self.schema.is_available(self.source_name(*source));
+        let is_plain_read = || {
+            let has_lock = (0..self.lexed.tokens.len())
+                .any(|token| self.lexed.is_any(token, &["UPDATE", "SHARE"]));
+            self.lexed.is_any(0, &["SELECT", "SHOW", "DO", "WITH", "("])
+                && !has_lock
+                && !self.effects.needs_primary()
+                && !self.context.locks_reads
+        };
+        if is_available(&preferred) || !is_plain_read() {
+            return preferred;
+        }
+        (0..self.rules.sources.len())
+            .find(is_available)
+            .unwrap_or(preferred)
+    }
+
     /// Returns the data source that holds all single tables, or `None` if the statement has none.
     fn home(&self, names: &Names<'_, '_>) -> Result<Option<usize>, Rejection> {
         let mut home: Option<(usize, &str)> = None;
@@ -179,11 +199,14 @@ impl<'a> Request<'a> {
                     }
                 )
             });
-            let source = home.or(self.function_source()).unwrap_or(if is_broadcast {
+            let preferred = if is_broadcast {
                 0
             } else {
                 self.rules.default_source
-            });
+            };
+            let source = home
+                .or(self.function_source())
+                .unwrap_or_else(|| self.available_source(preferred));
             return Ok(Placement {
                 parts: vec![Shard {
                     source,
@@ -341,23 +364,29 @@ impl<'a> Request<'a> {
             return None;
         }
         let home = home.or(source);
-        let sources = home.map_or(0..self.rules.sources.len(), |home| home..home + 1);
+        let mut sources =
+            Vec::from_iter(home.map_or(0..self.rules.sources.len(), |home| home..home + 1));
+        sources.sort_by_key(|source| !self.schema.is_available(self.source_name(*source)));
+
         let node = |member: usize, table: usize, source: usize| {
             let nodes = &self.rules.tables[table].nodes;
             Some((member, nodes.iter().position(|node| node.source == source)?))
         };
         let has_functions =
             |source: &usize| self.missing_function(self.source_name(*source)).is_none();
-        sources.filter(has_functions).find_map(|source| {
-            let nodes: Option<Vec<_>> = names
-                .sharded()
-                .map(|(member, table)| node(member, table, source))
-                .collect();
-            Some(Shard {
-                source,
-                nodes: nodes?,
+        sources
+            .into_iter()
+            .filter(has_functions)
+            .find_map(|source| {
+                let nodes: Option<Vec<_>> = names
+                    .sharded()
+                    .map(|(member, table)| node(member, table, source))
+                    .collect();
+                Some(Shard {
+                    source,
+                    nodes: nodes?,
+                })
             })
-        })
     }
 
     fn apart(&self, names: &Names<'_, '_>, root: &Spread<'_>, other: &Spread<'_>) -> Rejection {

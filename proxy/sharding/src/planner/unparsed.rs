@@ -141,7 +141,7 @@ impl Request<'_> {
         match home {
             Some(source) => self.passed_to(source),
             None if is_harmless || self.defines_program() => {
-                self.passed_to(self.rules.default_source)
+                self.passed_to(self.available_source(self.rules.default_source))
             }
             None => Err(Rejection {
                 remedy: "To send the statement unchanged to one server, prefix it with /* \

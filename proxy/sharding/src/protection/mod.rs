@@ -11,6 +11,7 @@
 
 mod analysis;
 mod backfill;
+mod changes;
 mod encryptor;
 mod expressions;
 mod mask;

@@ -220,10 +220,10 @@ impl<'a> Reader<'a> {
                         ),
                     }
                 }
-                // The proxy has its own `worker` setting and never waits for the clock.
-                "worker-id" | "max-tolerate-time-difference-milliseconds"
-                    if kind == "SNOWFLAKE" =>
-                {
+                // The proxy reads this property itself, because it has one ID for all databases.
+                "worker-id" if kind == "SNOWFLAKE" => {}
+                // The generator never waits for the clock.
+                "max-tolerate-time-difference-milliseconds" if kind == "SNOWFLAKE" => {
                     self.note(entry.line, format!("{place}: {name} is ignored"));
                 }
                 _ => self.fail(

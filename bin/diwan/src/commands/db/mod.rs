@@ -45,8 +45,9 @@ pub(super) struct Db {
     #[arg(long, value_name = "FILE", requires = "cluster")]
     cluster_config: Option<PathBuf>,
     /// Worker ID in SNOWFLAKE keys, unique for each proxy; --log and --cluster assign it themselves
-    #[arg(long, value_name = "0-1023", default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..1024))]
-    worker: u16,
+    /// [default: the configuration's worker-id, or 0]
+    #[arg(long, value_name = "0-1023", value_parser = clap::value_parser!(u16).range(0..1024))]
+    worker: Option<u16>,
     /// PEM file with the certificate chain; clients can then use TLS
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
@@ -132,7 +133,7 @@ fn run(arguments: &Db) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Reloads the configuration on SIGHUP. Only new connections use it.
+/// Reloads the configuration on SIGHUP.
 async fn reload(proxy: Proxy, config: PathBuf, pools: bool, mut hangup: Signal) {
     while hangup.recv().await.is_some() {
         let loaded = load(&config, pools);
@@ -145,7 +146,7 @@ async fn reload(proxy: Proxy, config: PathBuf, pools: bool, mut hangup: Signal) 
         match proxy.reload(settings).await {
             Ok(()) => println!("reloaded {}", config.display()),
             Err(error) => {
-                tracing::error!(%error, "cannot reload the configuration; keeping the previous one")
+                tracing::error!(%error, "the reload has not completed")
             }
         }
     }
@@ -185,6 +186,7 @@ async fn serve(arguments: &Db, settings: Settings) -> Result<(), Error> {
         logs,
         tls,
         worker: arguments.worker,
+        name: format!("{} {}", host_name(), listener.local_addr()?),
     };
     let proxy = tokio::select! {
         proxy = Proxy::start(settings, &options) => proxy?,
@@ -223,4 +225,10 @@ async fn serve(arguments: &Db, settings: Settings) -> Result<(), Error> {
         tracing::warn!(clients = left, "stopped while clients were still connected");
     }
     Ok(())
+}
+
+fn host_name() -> String {
+    let name =
+        std::fs::read_to_string("/proc/sys/kernel/hostname").or_else(|_| std::env::var("HOSTNAME"));
+    name.unwrap_or_default().trim().to_owned()
 }

@@ -23,6 +23,7 @@ use super::client::Ending;
 use super::cursor::Cursor;
 use super::parameters::{arguments, value_of};
 use super::statement::{Interruption, found_rows, relay, send};
+use super::transaction::Scope;
 use super::{CommandError, Session};
 use crate::backend::{Backend, BackendError, ResponseStart};
 use scratch::RowLiterals;
@@ -144,6 +145,7 @@ impl Session {
         rejection: ServerError,
     ) -> Result<(Ending, Done), CommandError> {
         self.read_temporary_tables(&statement.sql).await?;
+        let has_snapshot = self.begin_statement_snapshot();
         let outcome = async {
             let Some(federation) = self.federation(&statement, true)? else {
                 return Err(rejection.clone().into());
@@ -161,6 +163,10 @@ impl Session {
             self.run_on_copies(&statement, format, rejection).await
         };
         let outcome = outcome.await;
+
+        if has_snapshot {
+            self.roll_back().await;
+        }
         self.context.temporary = None;
         outcome
     }
@@ -287,7 +293,7 @@ impl Session {
                 Err(Failure::Plan(error)) => failed = Some((federation, error)),
             }
             self.cluster
-                .read_schemas(&self.database.primaries, self.core)
+                .read_schemas(&self.database.primaries(), self.core)
                 .await;
         }
         Err(failed.map_or(rejection, |(_, error)| error).into())
@@ -336,12 +342,13 @@ impl Session {
         let has_changes = self.held.get(&source).is_some_and(|held| {
             held.branch.is_some() && (held.has_changed || held.backend.has_written())
         });
-        if !has_changes && !self.has_table_locks() && !self.context.locks_reads {
+        let is_snapshot = self.scope() == Some(Scope::Snapshot);
+        if !has_changes && !is_snapshot && !self.has_table_locks() && !self.context.locks_reads {
             return Ok(());
         }
 
         Err(Rejection::unsupported(
-            "in a query across shards, a stored function or a view with a division would read tables without the session's changes and locks",
+            "in a query across shards, a stored function or a view with a division would read tables without the session's changes, locks and snapshot",
             "Read it in a separate statement, or commit first",
         ))
     }

@@ -372,7 +372,7 @@ impl Analysis<'_, '_> {
             .map(|(source, _)| *source)
             .or(required)
             .or(request.function_source())
-            .unwrap_or(request.rules.default_source);
+            .unwrap_or_else(|| request.available_source(request.rules.default_source));
         request.require_functions(&request.rules.sources[source])?;
 
         let (mut fragments, mut edits) = (Vec::new(), request.session_edits()?);

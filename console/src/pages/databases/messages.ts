@@ -1,0 +1,40 @@
+import { defineMessages } from "../../lib";
+
+export const m = defineMessages({
+  title: ["Database proxies", "数据库代理"],
+  subtitle: ["Proxies that store their decisions and rules in this cluster", "在本集群中保存事务决议和规则的代理"],
+  empty: ["No database proxy is connected", "没有已连接的数据库代理"],
+  emptyHint: ["Start one with diwan db --config FILE --cluster NODE.", "使用 diwan db --config FILE --cluster NODE 启动代理。"],
+
+  proxy: ["Proxy", "代理"],
+  running: ["Running", "运行中"],
+  degraded: ["Degraded", "部分不可用"],
+  stopped: ["Stopped", "已停止"],
+  epoch: ["Rules version", "规则版本"],
+  clients: ["Clients", "客户端"],
+  reported: ["Last report", "最近上报"],
+
+  sources: ["Data sources", "数据源"],
+  role: ["Role", "角色"],
+  primary: ["Primary", "主库"],
+  replica: ["Replica", "从库"],
+  healthy: ["Healthy", "健康"],
+  unreachable: ["Unreachable", "无法连接"],
+  notWritable: ["Not writable", "不可写"],
+  notReplicating: ["Not replicating", "复制已停止"],
+  lagging: ["Lagging", "复制延迟"],
+  lag: ["Lag (s)", "延迟（秒）"],
+  connections: ["Connections in use", "使用中的连接"],
+
+  transactions: ["Unfinished transactions", "未完成的事务"],
+  transaction: ["Transaction", "事务"],
+  noTransactions: ["No transaction is unfinished", "没有未完成的事务"],
+});
+
+export const transactionStates = defineMessages({
+  open: ["Undecided", "未决议"],
+  committing: ["Committing", "提交中"],
+  ending: ["In recovery", "恢复中"],
+  elsewhere: ["Owned by another proxy", "属于其他代理"],
+  foreign: ["Needs an operator", "需要人工处理"],
+});

@@ -1,0 +1,235 @@
+//! Verification that a new configuration still finds all existing rows.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use diwan_sharding::{PlacementCheck, Requirement};
+
+use super::watch::SERVER_IDENTITY;
+use super::{Cluster, Database, StartError};
+use crate::backend::{BackendError, is_on};
+use crate::{ChangeError, Settings, StartOptions, TransactionKind};
+
+const NO_SUCH_TABLE: u16 = 1146;
+
+/// The way in which a verification reads rows.
+#[derive(Clone, Copy)]
+pub(crate) enum Scan {
+    /// Reads committed rows, and delays no transaction.
+    Plain,
+    /// Waits for the open transactions that have written rows under the old rules.
+    Locking,
+}
+
+/// The checks of stored rows that a change from one configuration to another needs.
+pub(crate) struct Verification<'a> {
+    old: &'a Cluster,
+    new: &'a Cluster,
+    /// Each check, with the old and the new version of its database.
+    checks: Vec<(PlacementCheck, &'a Database, &'a Database)>,
+}
+
+impl<'a> Verification<'a> {
+    /// Compares two configurations. Fails if a shard has moved for a reason other than a failover.
+    pub(crate) async fn plan(old: &'a Cluster, new: &'a Cluster) -> Result<Self, StartError> {
+        let mut verification = Self {
+            old,
+            new,
+            checks: Vec::new(),
+        };
+        verification.connect_to_new_primaries().await?;
+        old.read_schemas(&old.primaries(), 0).await;
+        new.read_schemas(&new.primaries(), 0).await;
+
+        for before in &old.databases {
+            let Some(after) = new.find_database(before.name.as_bytes()) else {
+                continue;
+            };
+            let successors = verification.successors(before, after).await?;
+            for check in after.planner.placement_checks(&before.planner, &successors) {
+                verification.checks.push((check, before, after));
+            }
+        }
+        Ok(verification)
+    }
+
+    /// Verifies a change from a single relayed database to one with rules.
+    pub(crate) async fn of_relay(old: &Settings, new: &Settings) -> Result<(), StartError> {
+        if new.is_relay || !new.verifies_changes {
+            return Ok(());
+        }
+
+        // These clusters run no transactions, so they need no decision log.
+        let options = StartOptions::default();
+        let new = Settings {
+            transactions: TransactionKind::Local,
+            ..new.clone()
+        };
+        let new = Cluster::new(new, &options, None).await?;
+        let old = Cluster::new(old.clone(), &options, Some(&new)).await?;
+        Ok(Verification::plan(&old, &new)
+            .await?
+            .run(Scan::Locking)
+            .await?)
+    }
+
+    /// Rejects a wrong address or password before it reaches all proxies.
+    async fn connect_to_new_primaries(&self) -> Result<(), ChangeError> {
+        for index in self.new.primaries() {
+            let source = &self.new.settings.sources[index];
+            let is_unchanged = self.old.settings.active_sources().any(|former| {
+                let former = &self.old.settings.sources[former];
+                former.has_location_of(source)
+                    && former.user == source.user
+                    && former.password == source.password
+            });
+
+            if !is_unchanged && let Err(error) = self.new.query_once::<1>(index, "SELECT 1").await {
+                return Err(ChangeError::Unverified(format!(
+                    "cannot connect to {}: {error}",
+                    source.name
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Maps the old name of each remaining shard to its new name.
+    async fn successors(
+        &self,
+        before: &Database,
+        after: &Database,
+    ) -> Result<HashMap<Arc<str>, Arc<str>>, StartError> {
+        let was_member = |shard: &str, primary: usize| {
+            let primary = &self.new.settings.sources[primary];
+            before
+                .members(shard)
+                .iter()
+                .any(|member| self.old.settings.sources[*member].has_location_of(primary))
+        };
+
+        let mut successors = HashMap::new();
+        for (name, old_primary) in before.shards().collect::<Vec<_>>() {
+            let Ok(new_primary) = after.primary(name) else {
+                let renamed = after
+                    .shards()
+                    .find(|(_, primary)| was_member(name, *primary));
+                successors.extend(renamed.map(|(new_name, _)| (name.clone(), new_name.clone())));
+                continue;
+            };
+
+            if !was_member(name, new_primary) {
+                let is_of_other_shard = before
+                    .shards()
+                    .any(|(other, _)| was_member(other, new_primary));
+                if is_of_other_shard || !self.may_replace(old_primary, new_primary).await {
+                    return Err(StartError::Moved(name.to_string()));
+                }
+            }
+            successors.insert(name.clone(), name.clone());
+        }
+        Ok(successors)
+    }
+
+    /// Returns whether the old primary is unreachable, read-only, empty, or the same database.
+    async fn may_replace(&self, old_primary: usize, new_primary: usize) -> bool {
+        let sql = format!(
+            "SELECT CONCAT_WS(' ', {SERVER_IDENTITY}, DATABASE()), @@read_only, COUNT(*) \
+             FROM information_schema.TABLES WHERE TABLE_SCHEMA = DATABASE()"
+        );
+        let Ok([identity, read_only, tables]) = self.old.query_once(old_primary, &sql).await else {
+            return true;
+        };
+
+        let successor = self.new.query_once::<3>(new_primary, &sql).await;
+        is_on(&read_only) || tables == "0" || successor.is_ok_and(|row| row[0] == identity)
+    }
+
+    /// Returns the tables that must not be written from the locking scan until the change.
+    pub(crate) fn tables(&self) -> Vec<String> {
+        let mut tables: Vec<String> = self
+            .checks
+            .iter()
+            .map(|(check, ..)| check.table.clone())
+            .collect();
+        tables.dedup();
+        tables
+    }
+
+    /// Reads the affected rows, and fails at the first table that the new rules would misplace.
+    pub(crate) async fn run(&self, mode: Scan) -> Result<(), ChangeError> {
+        for (check, before, after) in &self.checks {
+            let mut check = check.clone();
+            if let Scan::Locking = mode {
+                check.query += " LOCK IN SHARE MODE";
+            }
+
+            let outcome = self.find_violation(&check, before, after).await;
+            let violation = outcome.map_err(|error| {
+                ChangeError::Unverified(format!("cannot read {}: {error}", check.table))
+            })?;
+            if let Some(cause) = violation {
+                return Err(ChangeError::Misplaced {
+                    table: check.table.clone(),
+                    cause,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    async fn find_violation(
+        &self,
+        check: &PlacementCheck,
+        before: &Database,
+        after: &Database,
+    ) -> Result<Option<String>, BackendError> {
+        let mut violation = None;
+        if check.requirement != Requirement::EqualCopies {
+            let (cluster, source) = match after.primary(&check.source) {
+                Ok(source) => (self.new, source),
+                Err(_) => (self.old, before.primary(&check.source)?),
+            };
+            scan(cluster, source, &check.query, |row| {
+                violation = violation
+                    .take()
+                    .or_else(|| after.planner.placement_violation(check, &row));
+            })
+            .await?;
+            return Ok(violation);
+        }
+
+        let mut first = None;
+        for (name, source) in after.shards().collect::<Vec<_>>() {
+            let mut count = None;
+            scan(self.new, source, &check.query, |row| count = Some(row)).await?;
+            let (first_name, first_count) = first.get_or_insert((name, count.clone()));
+            if *first_count != count {
+                return Ok(Some(format!(
+                    "{first_name} and {name} do not have equal copies of this broadcast table"
+                )));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Passes the rows of a query to `visit`. A table that does not exist has no rows.
+async fn scan(
+    cluster: &Cluster,
+    source: usize,
+    sql: &str,
+    mut visit: impl FnMut(Vec<Option<Vec<u8>>>),
+) -> Result<(), BackendError> {
+    let mut backend = cluster
+        .scratch
+        .take(source, 0, Cluster::own_kind(), &Arc::default())
+        .await?;
+    let outcome = backend.each_row(sql.as_bytes(), |_, row| visit(row)).await;
+    cluster.scratch.give(backend);
+
+    match outcome {
+        Err(error) if error.number() == Some(NO_SUCH_TABLE) => Ok(()),
+        outcome => outcome,
+    }
+}

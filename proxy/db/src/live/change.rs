@@ -1,0 +1,187 @@
+//! The steps of a change: verification, storage, and the wait for all proxies.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use diwan_sharding::RuleChange;
+use tokio::time::{Instant, sleep};
+
+use super::members::Member;
+use super::register::{self, Transition, Version};
+use super::stored::Stored;
+use super::{ChangeError, Live};
+use crate::cluster::{Cluster, Scan, Verification};
+use crate::config::{ConfigFile, edit_database};
+use crate::{SharedLogs, StartError};
+
+/// Maximum wait for the other proxies. The lease of one that has stopped expires earlier.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Live {
+    /// Applies the operator's files on all proxies.
+    pub(crate) async fn reload(&self, files: Vec<ConfigFile>) -> Result<(), StartError> {
+        self.change(|stored| {
+            stored.load(files);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Applies a DistSQL statement on all proxies.
+    pub(crate) async fn edit(&self, database: &str, change: &RuleChange) -> Result<(), StartError> {
+        if self.options.logs.is_none() && self.options.data.is_none() {
+            return Err(ChangeError::NoStore.into());
+        }
+        self.change(|stored| {
+            Ok(edit_database(&mut stored.files, database, |root| {
+                change.apply(root)
+            })?)
+        })
+        .await
+    }
+
+    /// Reads the schemas of all shards, on all proxies that share the log store.
+    pub(crate) async fn refresh_schema(&self) -> Result<(), StartError> {
+        let cluster = self.cluster();
+        if !cluster.read_schemas(&cluster.primaries(), 0).await {
+            return Err(ChangeError::Schema.into());
+        }
+        self.announce_schema().await
+    }
+
+    /// Makes all proxies that share the log store read the schema again.
+    pub(crate) async fn announce_schema(&self) -> Result<(), StartError> {
+        if self.options.logs.is_some() {
+            self.publish(Transition::Schema).await?;
+        }
+        Ok(())
+    }
+
+    async fn change(
+        &self,
+        edit: impl FnOnce(&mut Stored) -> Result<(), ChangeError>,
+    ) -> Result<(), StartError> {
+        let _changing = self.changing.lock().await;
+        let change = async {
+            if let Some(logs) = &self.options.logs {
+                self.catch_up(logs).await?;
+            }
+            let base = self.applied.lock().await.clone();
+            let mut stored = base.stored.clone();
+            edit(&mut stored)?;
+
+            self.replace(base.version, &base.stored, &stored).await
+        };
+
+        let outcome = change.await;
+        if outcome.is_err() {
+            self.cluster().counters.failed_changes.fetch_add(1, Relaxed);
+        }
+        outcome
+    }
+
+    async fn replace(
+        &self,
+        mut base: Version,
+        former: &Stored,
+        stored: &Stored,
+    ) -> Result<(), StartError> {
+        // A suspension by another proxy makes the publication fail.
+        base.suspended_by = None;
+        let current = self.cluster();
+        let new = Cluster::new(stored.settings()?, &self.options, Some(&current)).await?;
+        if former.files.is_empty() || former.files == stored.files || !new.settings.verifies_changes
+        {
+            return self
+                .publish(Transition::Configure {
+                    base: &base,
+                    stored,
+                })
+                .await;
+        }
+
+        // A proxy that starts with new files has never run the former configuration.
+        let old = Cluster::new(former.settings()?, &self.options, Some(&current)).await?;
+        let verification = Verification::plan(&old, &new).await?;
+        let tables = &verification.tables();
+        if tables.is_empty() {
+            return self
+                .publish(Transition::Configure {
+                    base: &base,
+                    stored,
+                })
+                .await;
+        }
+
+        // Most wrong changes fail here, before any write is suspended.
+        verification.run(Scan::Plain).await?;
+
+        let proxy_id = self.proxy_id();
+        base.suspended_by = Some(proxy_id.to_owned());
+        let verified = async {
+            self.publish(Transition::Suspend { proxy_id, tables })
+                .await
+                .map_err(not_suspended)?;
+            verification.run(Scan::Locking).await?;
+            self.publish(Transition::Configure {
+                base: &base,
+                stored,
+            })
+            .await
+        };
+
+        let outcome = verified.await;
+        if outcome.is_err() {
+            // If this fails, the task that watches the peers ends the suspension.
+            let _ = self.publish(Transition::Resume { proxy_id }).await;
+        }
+        outcome
+    }
+
+    /// Stores a transition, and waits until all proxies have applied it.
+    async fn publish(&self, transition: Transition<'_>) -> Result<(), StartError> {
+        if let Some(logs) = &self.options.logs {
+            let version = register::publish(logs, transition).await?;
+            self.published.notify_one();
+            return Ok(wait_for_confirmations(logs, version.epoch).await?);
+        }
+
+        let mut applied = self.applied.lock().await;
+        let version = transition.apply(&applied.version)?;
+        if let Some((stored, directory)) = transition.stored().zip(self.options.data.as_ref()) {
+            stored.write(directory)?;
+        }
+        self.apply(&mut applied, version, transition.stored().cloned())
+            .await
+    }
+}
+
+/// Rewords the errors of a suspension that would suggest that the change itself is stored.
+fn not_suspended(error: StartError) -> StartError {
+    match error {
+        StartError::Change(ChangeError::Unconfirmed(proxies)) => {
+            ChangeError::Unverified(format!("these proxies do not respond: {proxies}")).into()
+        }
+        StartError::Change(ChangeError::InDoubt(failure)) => ChangeError::Store(failure).into(),
+        error => error,
+    }
+}
+
+async fn wait_for_confirmations(logs: &SharedLogs, epoch: u64) -> Result<(), ChangeError> {
+    let started = Instant::now();
+    let mut pending = vec!["unknown".to_owned()];
+    while started.elapsed() < CONFIRMATION_TIMEOUT {
+        sleep(POLL_INTERVAL + started.elapsed() / 20).await;
+        if let Ok(members) = Member::list(logs).await {
+            let lagging = members
+                .into_iter()
+                .filter(|member| member.report.epoch < epoch);
+            pending = lagging.map(|member| member.report.name).collect();
+        }
+        if pending.is_empty() {
+            return Ok(());
+        }
+    }
+    Err(ChangeError::Unconfirmed(pending.join(", ")))
+}

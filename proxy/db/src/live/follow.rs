@@ -1,0 +1,180 @@
+//! The background tasks with which a proxy follows the shared configuration and watches its peers.
+
+use std::collections::HashMap;
+use std::sync::Weak;
+use std::time::Duration;
+
+use diwan_external_protocol::Seen;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::members::{Member, Membership};
+use super::register::{Transition, publish, read_configuration, read_version};
+use super::{ChangeError, LEASE, Live};
+use crate::{SharedLogs, StartError};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between reports while the epoch stays the same.
+const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The progress of the task that applies changes.
+struct Follower {
+    membership: Membership,
+    heartbeat_at: Option<Instant>,
+    /// The time and the epoch of the last report.
+    reported: Option<(Instant, u64)>,
+}
+
+/// Applies the changes of all proxies, and renews the lease.
+pub(super) async fn follow(live: Weak<Live>, logs: SharedLogs) {
+    let mut follower = None;
+    let mut last_error = String::new();
+    while let Some(live) = live.upgrade() {
+        let outcome = live.follow_once(&logs, follower.take()).await;
+        let error = outcome
+            .as_ref()
+            .err()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        if !error.is_empty() && error != last_error {
+            tracing::warn!(error, "cannot follow the shared configuration; will retry");
+        }
+        last_error = error;
+        follower = outcome.ok();
+
+        let published = live.published.clone();
+        drop(live);
+        let _ = timeout(POLL_INTERVAL, published.notified()).await;
+    }
+}
+
+/// Removes the proxies whose lease has expired, and the suspensions that they have left.
+pub(super) async fn watch_peers(live: Weak<Live>, logs: SharedLogs) {
+    let mut last_signs = HashMap::new();
+    while let Some(live) = live.upgrade() {
+        if let Err(error) = live.check_peers(&logs, &mut last_signs).await {
+            tracing::debug!(%error, "cannot check the other proxies");
+            last_signs.clear();
+        }
+        drop(live);
+        sleep(HEARTBEAT_INTERVAL).await;
+    }
+}
+
+impl Live {
+    async fn follow_once(
+        &self,
+        logs: &SharedLogs,
+        follower: Option<Follower>,
+    ) -> Result<Follower, StartError> {
+        let mut follower = match follower {
+            Some(follower) => follower,
+            None => Follower {
+                membership: Membership::join(logs, self.proxy_id())
+                    .await
+                    .map_err(ChangeError::from)?,
+                heartbeat_at: None,
+                reported: None,
+            },
+        };
+
+        // The heartbeat precedes the read. A proxy that publishes after the read therefore finds
+        // this one in the list, and waits for it.
+        let heartbeat_at = match follower.heartbeat_at {
+            Some(time) if time.elapsed() < HEARTBEAT_INTERVAL => time,
+            _ => {
+                let started = Instant::now();
+                follower.membership.beat(logs).await?;
+                *follower.heartbeat_at.insert(started)
+            }
+        };
+        let epoch = self.catch_up(logs).await?;
+        self.lease.renew(heartbeat_at);
+
+        if follower
+            .reported
+            .is_none_or(|(time, reported)| reported != epoch || time.elapsed() > REPORT_INTERVAL)
+        {
+            let report = self.cluster().report(&self.options.name, epoch);
+            follower.membership.report(logs, &report).await?;
+            follower.reported = Some((Instant::now(), epoch));
+        }
+        Ok(follower)
+    }
+
+    /// Applies the newest shared version, and returns its epoch.
+    pub(super) async fn catch_up(&self, logs: &SharedLogs) -> Result<u64, StartError> {
+        let mut applied = self.applied.lock().await;
+        let mut version = read_version(logs).await?;
+        if version.epoch < applied.version.epoch {
+            tracing::warn!(
+                "the log store has an older configuration than this proxy; replacing it"
+            );
+            version = publish(
+                logs,
+                Transition::Repair {
+                    epoch: applied.version.epoch,
+                    stored: &applied.stored,
+                },
+            )
+            .await?;
+        }
+
+        if version.configuration != applied.version.configuration {
+            let stored = read_configuration(logs, &version).await?;
+            let outcome = self.apply(&mut applied, version, Some(stored)).await;
+            outcome.inspect_err(|_| self.lease.revoke())?;
+        } else if version != applied.version {
+            self.apply(&mut applied, version, None).await?;
+        }
+        Ok(applied.version.epoch)
+    }
+
+    /// `last_signs` holds each member's last heartbeat, and the time of its last sign of life.
+    async fn check_peers(
+        &self,
+        logs: &SharedLogs,
+        last_signs: &mut HashMap<String, (Seen, Instant)>,
+    ) -> Result<(), ChangeError> {
+        let suspended_by = read_version(logs).await?.suspended_by;
+        let members = Member::list(logs).await?;
+
+        for member in members
+            .iter()
+            .filter(|member| member.proxy_id != self.proxy_id())
+        {
+            let last_sign = last_signs
+                .get(&member.log)
+                .filter(|(seen, _)| *seen == member.seen);
+            let silence = last_sign.map(|(_, time)| time.elapsed());
+            if silence.is_some_and(|silence| silence < 2 * HEARTBEAT_INTERVAL) {
+                continue;
+            }
+
+            if silence.is_none() || self.cluster().is_proxy_connected(&member.proxy_id).await {
+                last_signs.insert(member.log.clone(), (member.seen, Instant::now()));
+            } else if silence > Some(LEASE + 3 * HEARTBEAT_INTERVAL) {
+                // The margin covers the time in which the presence lock was not checked.
+                tracing::warn!(
+                    proxy = member.report.name,
+                    "removing a proxy whose lease has expired"
+                );
+                member.evict(logs).await?;
+            }
+        }
+
+        let Some(proxy_id) = suspended_by.as_deref() else {
+            return Ok(());
+        };
+        // This proxy leaves a suspension behind if the store fails during its change.
+        let idle = self
+            .changing
+            .try_lock()
+            .ok()
+            .filter(|_| proxy_id == self.proxy_id());
+        if idle.is_some() || members.iter().all(|member| member.proxy_id != proxy_id) {
+            publish(logs, Transition::Resume { proxy_id }).await?;
+        }
+        Ok(())
+    }
+}

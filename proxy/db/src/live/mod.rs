@@ -1,0 +1,216 @@
+//! The configuration that is in effect, and its changes on all proxies.
+//!
+//! # Design
+//!
+//! - A reload or a DistSQL statement produces a new [`Cluster`]. Sessions move to it before their
+//!   next statement, even inside a transaction.
+//! - If the new rules could misplace rows, writes to those tables are suspended on all proxies, and
+//!   the rows are read (`change.rs`).
+//! - Proxies that share a log store keep the configuration there (`register.rs`). They report the
+//!   epoch that they have applied (`members.rs`), and serve only under a lease (`lease.rs`).
+
+mod change;
+mod error;
+mod follow;
+mod lease;
+mod members;
+mod register;
+mod stored;
+
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use diwan_db_decisions::CONFIGURATION_LOG;
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex, Notify};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::Cluster;
+use crate::{Settings, SharedLogs, StartError, StartOptions};
+pub use error::ChangeError;
+pub(crate) use lease::{EXPIRED, LEASE, Lease, presence_lock};
+use members::Member;
+use register::Version;
+use stored::Stored;
+
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The state that this proxy has applied.
+#[derive(Clone, Default)]
+struct Applied {
+    version: Version,
+    stored: Stored,
+}
+
+pub(crate) struct Live {
+    cluster: RwLock<Arc<Cluster>>,
+    options: StartOptions,
+    lease: Arc<Lease>,
+    applied: Mutex<Applied>,
+    /// Lock that is held while this proxy changes the configuration.
+    changing: Mutex<()>,
+    /// Wakes the task that follows the shared configuration.
+    published: Arc<Notify>,
+    tasks: Mutex<JoinSet<()>>,
+    /// The runtime for background work, which must not delay the sessions of a worker.
+    pub(crate) runtime: Handle,
+}
+
+async fn read_shared(logs: &SharedLogs) -> Result<Applied, ChangeError> {
+    logs.open(CONFIGURATION_LOG).await?;
+    let version = register::read_version(logs).await?;
+    let stored = match version.configuration {
+        0 => Stored::default(),
+        _ => register::read_configuration(logs, &version).await?,
+    };
+    Ok(Applied { version, stored })
+}
+
+/// Returns the stored configuration, which has no files if there is none.
+async fn read_stored(options: &StartOptions) -> Result<Applied, ChangeError> {
+    while let Some(logs) = &options.logs {
+        match read_shared(logs).await {
+            Err(error @ (ChangeError::Store(_) | ChangeError::Concurrent)) => {
+                tracing::warn!(%error, "cannot read the shared configuration; will retry");
+                sleep(RETRY_DELAY).await;
+            }
+            outcome => return outcome,
+        }
+    }
+
+    let stored = options.data.as_deref().map(Stored::read).transpose()?;
+    Ok(Applied {
+        stored: stored.flatten().unwrap_or_default(),
+        ..Applied::default()
+    })
+}
+
+impl Live {
+    /// Starts with the stored configuration, unless the files of `settings` are newer.
+    pub(crate) async fn start(
+        mut settings: Settings,
+        options: &StartOptions,
+    ) -> Result<Arc<Self>, StartError> {
+        let files = settings.files.clone();
+        let applied = read_stored(options).await?;
+        if applied.stored.includes(&files) && applied.stored.files != files {
+            tracing::warn!("using the stored configuration, which is newer than the files");
+            settings = applied.stored.settings()?;
+        }
+
+        let cluster = Cluster::new(settings, options, None).await?;
+        cluster.activate(None).await;
+        cluster.write_gate.suspend(&applied.version.suspended).await;
+        let live = Arc::new(Self {
+            lease: cluster.lease.clone(),
+            cluster: RwLock::new(cluster),
+            options: options.clone(),
+            applied: Mutex::new(applied),
+            changing: Mutex::default(),
+            published: Arc::default(),
+            tasks: Mutex::default(),
+            runtime: Handle::current(),
+        });
+
+        if let Some(logs) = &options.logs {
+            let mut tasks = live.tasks.lock().await;
+            tasks.spawn(follow::follow(Arc::downgrade(&live), logs.clone()));
+            tasks.spawn(follow::watch_peers(Arc::downgrade(&live), logs.clone()));
+        }
+        // The other proxies respect a suspension only if its owner is in their list.
+        while live.lease.wait_until_valid().await.is_err() {}
+
+        while !live.applied.lock().await.stored.includes(&files) {
+            match live.reload(files.clone()).await {
+                Ok(()) => {}
+                Err(StartError::Change(
+                    error @ (ChangeError::Concurrent
+                    | ChangeError::Unconfirmed(_)
+                    | ChangeError::Store(_)
+                    | ChangeError::InDoubt(_)),
+                )) => {
+                    tracing::warn!(%error, "the files are not in effect on all proxies yet");
+                    sleep(RETRY_DELAY).await;
+                }
+                Err(error) => {
+                    live.leave().await;
+                    return Err(error);
+                }
+            }
+        }
+        Ok(live)
+    }
+
+    pub(crate) fn cluster(&self) -> Arc<Cluster> {
+        self.cluster
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    fn proxy_id(&self) -> &str {
+        self.lease.proxy_id().unwrap_or_default()
+    }
+
+    /// Puts a version into effect. `stored` is its configuration, if that has changed.
+    async fn apply(
+        &self,
+        applied: &mut Applied,
+        version: Version,
+        stored: Option<Stored>,
+    ) -> Result<(), StartError> {
+        let current = self.cluster();
+        match &stored {
+            // The first configuration that is stored is usually the one that the proxy runs.
+            Some(stored)
+                if !applied.stored.files.is_empty() || stored.files != current.settings.files =>
+            {
+                let successor =
+                    Cluster::new(stored.settings()?, &self.options, Some(&current)).await?;
+                successor.activate(Some(&current)).await;
+                successor.write_gate.suspend(&version.suspended).await;
+
+                *self.cluster.write().unwrap_or_else(PoisonError::into_inner) = successor.clone();
+                current.retire(&successor);
+                tracing::info!(epoch = version.epoch, "applied a new configuration");
+            }
+            _ => {
+                current.write_gate.suspend(&version.suspended).await;
+                // A shared version may include the DDL of another proxy.
+                if self.options.logs.is_some()
+                    && !current.read_schemas(&current.primaries(), 0).await
+                {
+                    return Err(ChangeError::Schema.into());
+                }
+            }
+        }
+
+        applied.version = version;
+        if let Some(stored) = stored {
+            applied.stored = stored;
+        }
+        Ok(())
+    }
+
+    /// Releases the lease and the decision logs, so that other proxies need not wait for them.
+    pub(crate) async fn leave(&self) {
+        self.tasks.lock().await.shutdown().await;
+        self.lease.revoke();
+
+        if let Some(logs) = &self.options.logs {
+            let resign = async {
+                let members = Member::list(logs).await.ok()?;
+                let own = members
+                    .iter()
+                    .find(|member| member.proxy_id == self.proxy_id())?;
+                own.evict(logs).await.ok()
+            };
+            let _ = timeout(LEAVE_TIMEOUT, resign).await;
+        }
+        if let Some(logs) = &self.cluster().recovery_logs {
+            logs.leave().await;
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Tests with servers that fail, hang or change their roles. `interop/db_operations` does the same
+//! with real replication and several proxies.
+
+use diwan_db::StartError;
+use diwan_testkit::{eventually, eventually_value};
+
+use crate::sessions::number;
+use crate::support::{Client, Relay, Running, Server, Watch, servers};
+
+const READ: &str = "SELECT @@port FROM item";
+const LOCK: &str = "SELECT @@port FROM item FOR UPDATE";
+
+fn create_item(server: &Server, database: &str, id: u32) {
+    let mut root = server.client("");
+    root.recreate(database);
+    root.ok(&format!(
+        "CREATE TABLE {database}.item (id BIGINT PRIMARY KEY, amount INT)"
+    ));
+    root.ok(&format!("INSERT INTO {database}.item VALUES ({id}, 0)"));
+}
+
+fn private_pair() -> [Server; 2] {
+    ["", "--read-only"].map(|options| {
+        let server = Server::with(options);
+        create_item(&server, "shop", 0);
+        server
+    })
+}
+
+fn group(members: &[Server; 2], keys: &str) -> Running {
+    let change = |text: String| {
+        let sources = text.split("rules:").next().unwrap();
+        format!(
+            "{sources}rules: [!READWRITE_SPLITTING {{dataSources: {{g: {{{keys}}}}}}}]\nusers: ['root@%:diwan']\n"
+        )
+    };
+    Running::with(
+        &members.each_ref().map(Server::address),
+        "shop",
+        change,
+        None,
+    )
+}
+
+fn port(server: &Server) -> String {
+    server.address().port().to_string()
+}
+
+fn wait_for_server(client: &mut Client, sql: &str, server: &Server) {
+    eventually("the expected server", || {
+        client
+            .query(sql)
+            .is_ok_and(|rows| rows.text() == port(server))
+    });
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_group_follows_its_only_writable_member() {
+    let members @ [old, new] = &private_pair();
+    let running = group(
+        members,
+        "writeDataSourceName: ds_0, readDataSourceNames: [ds_0, ds_1], followPrimary: true",
+    );
+    let mut in_transaction = running.client();
+    in_transaction.ok("BEGIN");
+    in_transaction.ok("INSERT INTO item VALUES (5, 5)");
+
+    new.client("").ok("SET GLOBAL read_only = OFF");
+    eventually("the dispute", || {
+        !running.proxy.databases()[0].accepts_writes
+    });
+    let mut client = running.client();
+    let error = client.query("INSERT INTO item VALUES (6, 6)").unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .contains("ds_0 is writable, ds_1 is writable"),
+        "{error}"
+    );
+
+    old.client("").ok("SET GLOBAL read_only = ON");
+    wait_for_server(&mut client, LOCK, new);
+    assert_eq!(in_transaction.error("COMMIT"), 1158);
+    // The former primary does not replicate, so it must not serve reads.
+    assert_eq!(
+        [client.text(READ), client.text(READ)],
+        [port(new), port(new)]
+    );
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_new_primary_is_found_behind_the_same_or_a_reloaded_address() {
+    let [old, new] = &private_pair();
+    let endpoint = Relay::to(old.address());
+    let by_name = Running::with(&[endpoint.address], "shop", |text| text, None);
+    let by_address = Running::with(&[old.address()], "shop", |text| text, None);
+    let mut clients = [by_name.client(), by_address.client()];
+    assert_eq!(clients[0].text(LOCK), port(old));
+
+    let moved = |text: String| text.replace(&port(old), &port(new));
+    assert!(matches!(
+        by_address.reload(moved),
+        Err(StartError::Moved(_))
+    ));
+
+    old.client("").ok("SET GLOBAL read_only = ON");
+    new.client("").ok("SET GLOBAL read_only = OFF");
+    endpoint.redirect(new.address());
+    by_address.reload(moved).unwrap();
+
+    assert_eq!(clients[1].text(LOCK), port(new));
+    wait_for_server(&mut clients[0], LOCK, new);
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn old_rules_use_the_primary_in_a_transaction_and_a_hung_replica_is_skipped() {
+    let members @ [primary, replica] = &private_pair();
+    let running = group(
+        members,
+        "type: Static, props: {write-data-source-name: ds_0, read-data-source-names: ds_1}",
+    );
+    let mut client = running.client();
+    client.ok("BEGIN");
+    assert_eq!(client.text(READ), port(primary));
+    client.ok("COMMIT");
+    assert_eq!(client.text(READ), port(replica));
+
+    replica.pause();
+    assert_eq!(client.text(READ), port(primary));
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_primary_in_the_read_list_is_recovered() {
+    let [first, second, _] = servers();
+    create_item(first, "read_list", 0);
+    create_item(second, "read_list", 1);
+    let relay = Relay::to(second.address());
+    let change = |text: String| {
+        let group = "- !READWRITE_SPLITTING {dataSourceGroups: {ds_1: {writeDataSourceName: one, readDataSourceNames: [one]}}}\n- !SINGLE";
+        text.replace("  ds_1:", "  one:")
+            .replace("- !SINGLE", group)
+    };
+    let running = Running::with(&[first.address(), relay.address], "read_list", change, None);
+
+    let cut = relay.watch(Watch {
+        word: "XA COMMIT".into(),
+        cuts: true,
+    });
+    running
+        .client()
+        .ok("UPDATE item SET amount = 7 WHERE id IN (0, 1)");
+    cut.recv().unwrap();
+    relay.mend();
+
+    eventually_value(
+        || second.client("read_list").text("SELECT amount FROM item"),
+        |amount| amount == "7",
+    );
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_dead_first_shard_fails_only_the_statements_that_need_it() {
+    let mut first = Server::with("");
+    create_item(&first, "dead_first", 0);
+    create_item(servers()[0], "dead_first", 1);
+    let addresses = [first.address(), servers()[0].address()];
+    let earlier = Running::with(&addresses, "dead_first", |text| text, None);
+    earlier.client().ok("CREATE TABLE rate (percent INT)");
+
+    first.kill();
+    eventually("the failed check", || !earlier.proxy.databases()[0].is_up);
+
+    for running in [
+        earlier,
+        Running::with(&addresses, "dead_first", |text| text, None),
+    ] {
+        let mut client = running.client();
+        for sql in [
+            "SET NAMES utf8mb4",
+            "SELECT 1",
+            "SELECT @@version",
+            "SHOW VARIABLES LIKE 'sql_mode'",
+            "SELECT * FROM rate",
+            "REPLACE INTO item VALUES (3, 3)",
+        ] {
+            client.ok(sql);
+        }
+        let select = client
+            .prepare("SELECT amount FROM item WHERE id = ?")
+            .unwrap()
+            .statement;
+        assert_eq!(client.execute(select, &[number(1)]).unwrap().rows.len(), 1);
+
+        for sql in [
+            "SELECT COUNT(*) FROM item",
+            "SELECT GET_LOCK('name', 0)",
+            "SELECT * FROM rate FOR UPDATE",
+            "INSERT INTO rate VALUES (1)",
+        ] {
+            assert_eq!(client.error(sql), 1429, "{sql}");
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Tests of reloads and DistSQL on one proxy, and of DDL that another proxy has run.
+
+use diwan_testkit::eventually;
+
+use crate::sessions::number;
+use crate::support::{Client, Running, Server, alone, servers};
+
+const CREATE: &str = "CREATE TABLE IF NOT EXISTS visit (id BIGINT PRIMARY KEY)";
+
+fn rule(verb: &str, last_table: u32, divisor: u32) -> String {
+    format!(
+        "{verb} SHARDING TABLE RULE visit (DATANODES('ds_0.visit_${{0..{last_table}}}'), TABLE_STRATEGY(TYPE='standard', \
+         SHARDING_COLUMN=id, SHARDING_ALGORITHM(TYPE(NAME='INLINE', PROPERTIES('algorithm-expression'='visit_${{id % {divisor}}}')))))"
+    )
+}
+
+fn with_visits(name: &str) -> (Running, Client) {
+    let running = Running::start(name);
+    let mut admin = running.client();
+    admin.ok(&rule("CREATE", 1, 4));
+    admin.ok(CREATE);
+    admin.ok("INSERT INTO visit VALUES (1)");
+    (running, admin)
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_new_table_reaches_open_transactions_and_prepared_statements() {
+    let (running, mut admin) = with_visits("new_table");
+    let mut client = Client::connect(running.address, "ann", "ann", "bank").unwrap();
+    assert_eq!(client.error("EXPORT DATABASE CONFIGURATION"), 1227);
+    let select = client
+        .prepare("SELECT id FROM visit WHERE id = ?")
+        .unwrap()
+        .statement;
+    assert!(
+        client
+            .execute(select, &[number(2)])
+            .unwrap()
+            .rows
+            .is_empty()
+    );
+    admin.ok("CREATE TABLE item (id BIGINT)");
+    client.ok("BEGIN");
+    client.ok("INSERT INTO item VALUES (1), (2)");
+
+    admin.ok(&rule("ALTER", 2, 4));
+    admin.ok(CREATE);
+    admin.ok("INSERT INTO visit VALUES (2)");
+
+    assert_eq!(client.execute(select, &[number(2)]).unwrap().rows.len(), 1);
+    client.ok("COMMIT");
+    assert_eq!(admin.text("SELECT COUNT(*) FROM item"), "2");
+
+    // Unchanged files do not undo the statement.
+    running.reload(|text| text + "# comment\n").unwrap();
+    let preview = admin.text("PREVIEW SELECT id FROM visit WHERE id = 2");
+    assert!(
+        preview.starts_with("ds_0 SELECT id FROM ") && preview.contains("visit_2"),
+        "{preview}"
+    );
+    assert!(
+        admin
+            .text("SHOW SHARDING TABLE RULE visit")
+            .starts_with("visit ds_0.visit_${0..2} ")
+    );
+
+    let error = running
+        .reload(|text| text.replace("ann", "bob"))
+        .unwrap_err();
+    assert!(
+        error.to_string().contains("ds_0.visit_1 has rows"),
+        "{error}"
+    );
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_row_that_is_committed_during_a_change_is_not_misplaced() {
+    let (running, mut admin) = with_visits("concurrent_row");
+    let mut writer = running.client();
+    writer.ok("BEGIN");
+    writer.ok("INSERT INTO visit VALUES (4)");
+
+    let change = std::thread::spawn(move || admin.query(&rule("ALTER", 2, 3)));
+    let mut other = running.client();
+    eventually("the suspension", || {
+        other
+            .query("DELETE FROM visit WHERE id = 9")
+            .is_err_and(|error| error.number == 1205)
+    });
+    writer.ok("COMMIT");
+
+    let error = change.join().unwrap().unwrap_err();
+    assert!(
+        error.to_string().contains("the key 4 is in ds_0.visit_0"),
+        "{error}"
+    );
+    assert_eq!(
+        other
+            .ok("DELETE FROM visit WHERE id = 4")
+            .done
+            .affected_rows,
+        1
+    );
+    other.ok(&rule("ALTER", 2, 3));
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_storage_unit_must_be_reachable_and_have_the_broadcast_tables() {
+    let running = Running::start("units");
+    let mut admin = running.client();
+    admin.ok("CREATE TABLE rate (percent INT)");
+    let port = servers()[0].address().port();
+    let register = format!(
+        "REGISTER STORAGE UNIT extra (HOST='127.0.0.1', PORT={port}, DB='units_extra', USER='root')"
+    );
+    let mut root = servers()[0].client("");
+
+    for (cause, remedy) in [
+        ("cannot connect to extra", "CREATE DATABASE units_extra"),
+        (
+            "equal copies",
+            "CREATE TABLE units_extra.rate (percent INT)",
+        ),
+    ] {
+        let error = admin.query(&register).unwrap_err();
+        assert!(error.to_string().contains(cause), "{error}");
+        root.ok(remedy);
+    }
+    admin.ok(&register);
+
+    admin.ok("INSERT INTO rate VALUES (3)");
+    assert_eq!(root.text("SELECT percent FROM units_extra.rate"), "3");
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_removed_user_is_disconnected_with_and_without_pooling() {
+    let sharded = Running::start("revoked");
+    let relayed = Running::with(&[servers()[0].address()], "revoked", alone, None);
+    for running in [sharded, relayed] {
+        let mut client = Client::connect(running.address, "ann", "ann", "bank").unwrap();
+        running.reload(|text| text.replace("ann", "bob")).unwrap();
+        assert!(!matches!(client.try_query("SELECT 1"), Ok(Ok(_))));
+    }
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_proxy_without_a_shared_log_notices_foreign_ddl() {
+    let first = Running::start("foreign_ddl");
+    let second = Running::with(
+        &servers().map(Server::address),
+        "foreign_ddl",
+        |text| text,
+        None,
+    );
+    let route = || {
+        second
+            .client()
+            .query("PREVIEW INSERT INTO item VALUES (1, 2)")
+            .map(|rows| rows.text())
+    };
+
+    first
+        .client()
+        .ok("CREATE TABLE item (id BIGINT, other BIGINT)");
+    second.client().ok("REFRESH TABLE METADATA");
+    assert!(route().unwrap().starts_with("ds_1"));
+
+    first
+        .client()
+        .ok("ALTER TABLE item MODIFY other BIGINT FIRST");
+    eventually("the new column order", || {
+        route().unwrap().starts_with("ds_2")
+    });
+}

@@ -1,0 +1,297 @@
+//! The DistSQL statements that change a configuration, as edits of its YAML tree.
+
+use diwan_document::{Node, TAG, Value};
+
+use super::clause::Clause;
+use super::yaml::{entries, entry_mut, node, remove, set, text, write_yaml};
+use crate::Rejection;
+
+/// The keys of a table that DistSQL defines. `ALTER` keeps all others.
+const TABLE_KEYS: [&str; 7] = [
+    "actualDataNodes",
+    "actualDataSources",
+    "databaseStrategy",
+    "tableStrategy",
+    "shardingStrategy",
+    "keyGenerateStrategy",
+    "auditStrategy",
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Operation {
+    CreateRule,
+    AlterRule,
+    RegisterUnit,
+}
+
+impl Operation {
+    pub(super) const ALL: [(&str, Self); 3] = [
+        ("CREATE SHARDING TABLE RULE", Self::CreateRule),
+        ("ALTER SHARDING TABLE RULE", Self::AlterRule),
+        ("REGISTER STORAGE UNIT", Self::RegisterUnit),
+    ];
+}
+
+/// A DistSQL statement that changes the configuration of a logical database.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RuleChange {
+    pub(super) operation: Operation,
+    /// Whether the statement has `IF NOT EXISTS`.
+    pub(super) skips_existing: bool,
+    pub(super) definitions: Vec<Clause>,
+}
+
+impl RuleChange {
+    /// Edits the top-level mapping of a database's file. The caller must validate the result.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a definition is incomplete, or its object exists or is missing unexpectedly.
+    pub fn apply(&self, root: &mut Node) -> Result<(), Rejection> {
+        for definition in &self.definitions {
+            match self.operation {
+                // The proxy checks the privilege for XA recovery in any case.
+                Operation::RegisterUnit if definition.is("CHECK_PRIVILEGES") => {}
+                Operation::RegisterUnit => {
+                    self.register(definition, entry_mut(root, "dataSources"))?
+                }
+                _ => {
+                    let mut rules = root
+                        .get("rules")
+                        .map(Node::items)
+                        .unwrap_or_default()
+                        .to_vec();
+                    self.define_table(definition, sharding_rule(&mut rules))?;
+                    entry_mut(root, "rules").value = Value::List(rules);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn duplicate(&self, kind: &str, name: &str) -> Result<(), Rejection> {
+        if self.skips_existing {
+            return Ok(());
+        }
+        Err(Rejection::new(
+            1050,
+            b"42S01",
+            format!("the {kind} {name} already exists"),
+            "",
+        ))
+    }
+
+    fn register(&self, unit: &Clause, sources: &mut Node) -> Result<(), Rejection> {
+        if sources.get(&unit.name).is_some() {
+            return self.duplicate("storage unit", &unit.name);
+        }
+        let url = if let Some(url) = unit.find("URL") {
+            unit.allow("URL USER PASSWORD PROPERTIES")?;
+            url.text()?.to_owned()
+        } else {
+            unit.allow("HOST PORT DB USER PASSWORD PROPERTIES")?;
+            format!(
+                "jdbc:mysql://{}:{}/{}",
+                unit.value_of("HOST")?,
+                unit.value_of("PORT")?,
+                unit.value_of("DB")?
+            )
+        };
+
+        let source = entry_mut(sources, &unit.name);
+        set(source, "url", &url);
+        set(source, "username", unit.value_of("USER")?);
+        if let Some(password) = unit.find("PASSWORD") {
+            set(source, "password", password.text()?);
+        }
+        unit.find("PROPERTIES")
+            .map_or(Ok(()), |properties| set_properties(source, properties))
+    }
+
+    fn define_table(&self, definition: &Clause, rule: &mut Node) -> Result<(), Rejection> {
+        let name = &definition.name;
+        let existing = ["tables", "autoTables"]
+            .into_iter()
+            .find_map(|section| Some((section, rule.get(section)?.get(name)?.clone())));
+        let (former_section, mut table) = match (existing, self.operation) {
+            (Some(existing), Operation::AlterRule) => existing,
+            (Some(_), _) => return self.duplicate("sharding table rule", name),
+            (None, Operation::AlterRule) => {
+                let reason = format!("the sharding table rule {name} does not exist");
+                return Err(Rejection::new(
+                    1146,
+                    b"42S02",
+                    reason,
+                    "Use CREATE SHARDING TABLE RULE",
+                ));
+            }
+            (None, _) => ("", node(Value::Null)),
+        };
+        TABLE_KEYS.iter().for_each(|key| remove(&mut table, key));
+
+        let section = define_nodes(definition, &mut table, rule)?;
+        define_key_and_audit(definition, &mut table, rule)?;
+
+        if !former_section.is_empty() && former_section != section {
+            remove(entry_mut(rule, former_section), name);
+        }
+        *entry_mut(entry_mut(rule, section), name) = table;
+        Ok(())
+    }
+}
+
+/// Returns the `!SHARDING` rule, and creates it if necessary.
+fn sharding_rule(rules: &mut Vec<Node>) -> &mut Node {
+    let position = rules
+        .iter()
+        .position(|rule| text(rule.get(TAG)) == "SHARDING");
+    if position.is_none() {
+        rules.insert(0, node(Value::Null));
+        set(&mut rules[0], TAG, "SHARDING");
+    }
+    &mut rules[position.unwrap_or(0)]
+}
+
+/// Sets a table's data nodes and strategies, and returns the section in which it belongs.
+fn define_nodes(
+    definition: &Clause,
+    table: &mut Node,
+    rule: &mut Node,
+) -> Result<&'static str, Rejection> {
+    if let Some(units) = definition.find("STORAGE_UNITS") {
+        definition
+            .allow("STORAGE_UNITS SHARDING_COLUMN TYPE KEY_GENERATE_STRATEGY AUDIT_STRATEGY")?;
+        let algorithm = add_algorithm(
+            entry_mut(rule, "shardingAlgorithms"),
+            &definition.name,
+            definition,
+        )?;
+
+        set(table, "actualDataSources", &units.list());
+        let strategy = entry_mut(entry_mut(table, "shardingStrategy"), "standard");
+        set(
+            strategy,
+            "shardingColumn",
+            definition.value_of("SHARDING_COLUMN")?,
+        );
+        set(strategy, "shardingAlgorithmName", &algorithm);
+        return Ok("autoTables");
+    }
+
+    definition
+        .allow("DATANODES DATABASE_STRATEGY TABLE_STRATEGY KEY_GENERATE_STRATEGY AUDIT_STRATEGY")?;
+    set(
+        table,
+        "actualDataNodes",
+        &definition.child("DATANODES")?.list(),
+    );
+    for level in ["database", "table"] {
+        if let Some(strategy) = definition.find(&format!("{level}_STRATEGY")) {
+            let prefix = format!("{}_{level}", definition.name);
+            define_strategy(
+                strategy,
+                &prefix,
+                entry_mut(table, &format!("{level}Strategy")),
+                rule,
+            )?;
+        }
+    }
+    Ok("tables")
+}
+
+fn define_strategy(
+    clause: &Clause,
+    prefix: &str,
+    strategy: &mut Node,
+    rule: &mut Node,
+) -> Result<(), Rejection> {
+    clause.allow("TYPE SHARDING_COLUMN SHARDING_COLUMNS SHARDING_ALGORITHM")?;
+    let kind = clause.value_of("TYPE")?.to_ascii_lowercase();
+    let strategy = entry_mut(strategy, &kind);
+    if kind == "none" {
+        return Ok(());
+    }
+
+    for (name, key) in [
+        ("SHARDING_COLUMN", "shardingColumn"),
+        ("SHARDING_COLUMNS", "shardingColumns"),
+    ] {
+        if let Some(columns) = clause.find(name) {
+            set(strategy, key, columns.text()?);
+        }
+    }
+
+    let algorithm = clause.child("SHARDING_ALGORITHM")?;
+    algorithm.allow("TYPE")?;
+    let name = add_algorithm(entry_mut(rule, "shardingAlgorithms"), prefix, algorithm)?;
+    set(strategy, "shardingAlgorithmName", &name);
+    Ok(())
+}
+
+fn define_key_and_audit(
+    definition: &Clause,
+    table: &mut Node,
+    rule: &mut Node,
+) -> Result<(), Rejection> {
+    if let Some(key) = definition.find("KEY_GENERATE_STRATEGY") {
+        key.allow("COLUMN TYPE")?;
+        let generator = add_algorithm(entry_mut(rule, "keyGenerators"), &definition.name, key)?;
+        let strategy = entry_mut(table, "keyGenerateStrategy");
+        set(strategy, "column", key.value_of("COLUMN")?);
+        set(strategy, "keyGeneratorName", &generator);
+    }
+
+    if let Some(audit) = definition.find("AUDIT_STRATEGY") {
+        audit.allow("TYPE ALLOW_HINT_DISABLE")?;
+        let auditor = add_algorithm(entry_mut(rule, "auditors"), &definition.name, audit)?;
+        let strategy = entry_mut(table, "auditStrategy");
+        entry_mut(strategy, "auditorNames").value = Value::List(vec![node(Value::Text(auditor))]);
+        if let Some(allows_hint) = audit.find("ALLOW_HINT_DISABLE") {
+            entry_mut(strategy, "allowHintDisable").value =
+                Value::Bool(allows_hint.text()?.eq_ignore_ascii_case("true"));
+        }
+    }
+    Ok(())
+}
+
+/// Adds the algorithm of `parent`'s `TYPE` clause, and returns its name. An existing algorithm is
+/// never changed, because other tables may use it.
+fn add_algorithm(
+    algorithms: &mut Node,
+    prefix: &str,
+    parent: &Clause,
+) -> Result<String, Rejection> {
+    let clause = parent.child("TYPE")?;
+    clause.allow("NAME PROPERTIES")?;
+    let kind = clause.value_of("NAME")?;
+
+    let mut algorithm = node(Value::Null);
+    set(&mut algorithm, "type", kind);
+    if let Some(properties) = clause.find("PROPERTIES") {
+        set_properties(entry_mut(&mut algorithm, "props"), properties)?;
+    }
+
+    let base = format!("{prefix}_{kind}").to_lowercase();
+    let numbered =
+        (2..entries(Some(algorithms)).len() + 2).map(|number| format!("{base}_{number}"));
+    let is_usable = |name: &String| {
+        algorithms
+            .get(name)
+            .is_none_or(|other| write_yaml(other) == write_yaml(&algorithm))
+    };
+    let name = [base.clone()]
+        .into_iter()
+        .chain(numbered)
+        .find(is_usable)
+        .unwrap_or_default();
+
+    *entry_mut(algorithms, &name) = algorithm;
+    Ok(name)
+}
+
+fn set_properties(map: &mut Node, properties: &Clause) -> Result<(), Rejection> {
+    for property in &properties.children {
+        set(map, &property.name, property.text()?);
+    }
+    Ok(())
+}

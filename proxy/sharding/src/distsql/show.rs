@@ -1,0 +1,125 @@
+//! The result of `SHOW SHARDING TABLE RULES`.
+
+use diwan_document::{Entry, Node, TAG};
+
+use super::yaml::{entries, text};
+
+/// The columns of [`describe_table_rules`].
+pub const TABLE_RULE_COLUMNS: [&str; 16] = [
+    "table",
+    "actual_data_nodes",
+    "actual_data_sources",
+    "database_strategy_type",
+    "database_sharding_column",
+    "database_sharding_algorithm_type",
+    "database_sharding_algorithm_props",
+    "table_strategy_type",
+    "table_sharding_column",
+    "table_sharding_algorithm_type",
+    "table_sharding_algorithm_props",
+    "key_generate_column",
+    "key_generator_type",
+    "key_generator_props",
+    "auditor_types",
+    "allow_hint_disable",
+];
+
+/// Returns one row for each sharded table in the configuration of a logical database.
+pub fn describe_table_rules(root: &Node) -> Vec<Vec<String>> {
+    let rules = root.get("rules").map(Node::items).unwrap_or_default();
+    let mut rows = Vec::new();
+    for rule in rules
+        .iter()
+        .filter(|rule| text(rule.get(TAG)) == "SHARDING")
+    {
+        let tables = entries(rule.get("tables"))
+            .iter()
+            .chain(entries(rule.get("autoTables")));
+        rows.extend(tables.map(|table| describe_table(rule, table)));
+    }
+    rows
+}
+
+fn describe_table(
+    rule: &Node,
+    Entry {
+        key: name,
+        node: table,
+        ..
+    }: &Entry,
+) -> Vec<String> {
+    let strategy = |kind: &str| {
+        table
+            .get(&format!("{kind}Strategy"))
+            .or_else(|| rule.get(&format!("default{kind}Strategy")))
+    };
+    let setting = |kind: &str, key: &str| strategy(kind)?.get(key);
+    let automatic = table.get("shardingStrategy");
+
+    let mut row = vec![
+        name.clone(),
+        text(table.get("actualDataNodes")),
+        text(table.get("actualDataSources")),
+    ];
+    row.extend(describe_strategy(
+        rule,
+        strategy("database").filter(|_| automatic.is_none()),
+    ));
+    row.extend(describe_strategy(rule, automatic.or(strategy("table"))));
+
+    row.push(text(setting("keyGenerate", "column")));
+    row.extend(describe_algorithm(
+        rule.get("keyGenerators"),
+        setting("keyGenerate", "keyGeneratorName"),
+    ));
+
+    let auditors = setting("audit", "auditorNames")
+        .map(Node::items)
+        .unwrap_or_default();
+    let auditors = auditors
+        .iter()
+        .map(|name| describe_algorithm(rule.get("auditors"), Some(name)));
+    row.push(auditors.map(|[kind, _]| kind).collect::<Vec<_>>().join(","));
+    row.push(text(setting("audit", "allowHintDisable")));
+    row
+}
+
+/// Returns a strategy's type, its columns, and the type and properties of its algorithm.
+fn describe_strategy(rule: &Node, strategy: Option<&Node>) -> [String; 4] {
+    let Some(Entry {
+        key: kind, node, ..
+    }) = entries(strategy).first()
+    else {
+        return Default::default();
+    };
+
+    let default_column = rule
+        .get("defaultShardingColumn")
+        .filter(|_| kind == "standard");
+    let columns = node
+        .get("shardingColumn")
+        .or(node.get("shardingColumns"))
+        .or(default_column);
+    let [algorithm, properties] = describe_algorithm(
+        rule.get("shardingAlgorithms"),
+        node.get("shardingAlgorithmName"),
+    );
+    [
+        kind.to_ascii_uppercase(),
+        text(columns),
+        algorithm,
+        properties,
+    ]
+}
+
+/// Returns the type and the properties of a named algorithm.
+fn describe_algorithm(algorithms: Option<&Node>, name: Option<&Node>) -> [String; 2] {
+    let setting = |key: &str| algorithms?.get(&text(name))?.get(key);
+    let properties = entries(setting("props"))
+        .iter()
+        .map(|entry| format!("{}={}", entry.key, text(Some(&entry.node))));
+    [
+        text(setting("type")),
+        properties.collect::<Vec<_>>().join(","),
+    ]
+}

@@ -1,0 +1,310 @@
+//! The conditions under which new rules find all rows that were stored under the old ones.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use crate::constant::{Constants, Literal};
+use crate::hint::Hint;
+use crate::lexer::Lexed;
+use crate::names::{TableLocation, place};
+use crate::route::Route;
+use crate::rules::{ShardedTable, Strategy};
+use crate::schema::Class;
+use crate::{Context, Planner};
+
+/// A query on one physical table, whose result decides whether a change of rules is safe.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlacementCheck {
+    /// Name of the logical table.
+    pub table: String,
+    /// The data source's name in the new rules, or its old name if it is being removed.
+    pub source: Arc<str>,
+    /// Name of the physical table.
+    pub physical: String,
+    /// The query, to which a locking clause can be appended.
+    pub query: String,
+    /// The condition on the query's result.
+    pub requirement: Requirement,
+}
+
+/// The condition of a [`PlacementCheck`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Requirement {
+    /// There is no row, because the new rules do not read the table.
+    Empty,
+    /// The new rules route the shard keys in each row to the data node with this index.
+    RoutesTo(usize),
+    /// The result is the same on all data sources of the new rules.
+    EqualCopies,
+    /// There is no row, because the query selects values that the new encryptors would not find.
+    Encrypted,
+}
+
+pub(crate) fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+fn extends(new: &Strategy, old: &Strategy) -> bool {
+    match (new, old) {
+        (Strategy::Columns(new_columns, new), Strategy::Columns(old_columns, old)) => {
+            new_columns == old_columns && new.extends(old)
+        }
+        _ => new == old,
+    }
+}
+
+/// Returns whether the rules alone show that each key keeps its data node, if that still exists.
+fn routes_alike(new: &ShardedTable, old: &ShardedTable) -> bool {
+    // A sole target accepts every key, whatever the algorithm returns.
+    let has_sole_table = old.layout.iter().any(|group| group.tables.len() == 1);
+    let splits_table = has_sole_table
+        && new.layout.iter().any(|group| group.tables.len() > 1)
+        && new.layout != old.layout;
+    let splits_source = old.layout.len() == 1 && new.layout.len() > 1;
+
+    !splits_table
+        && !splits_source
+        && new.is_auto == old.is_auto
+        && new.source_naming == old.source_naming
+        && new.table_naming == old.table_naming
+        && extends(&new.by_source, &old.by_source)
+        && extends(&new.by_table, &old.by_table)
+}
+
+impl Planner {
+    /// Returns the checks that must pass before this planner replaces `former`. `successors` maps
+    /// the old name of each remaining data source to its new name.
+    pub fn placement_checks(
+        &self,
+        former: &Self,
+        successors: &HashMap<Arc<str>, Arc<str>>,
+    ) -> Vec<PlacementCheck> {
+        let schema = former.schema();
+        let sharded = former.rules.tables.iter().map(|table| &*table.name);
+        let nodes = former.rules.tables.iter().flat_map(|table| &table.nodes);
+        let physical: BTreeSet<String> = nodes.map(|node| node.table.to_lowercase()).collect();
+        let others = schema
+            .table_names()
+            .filter(|name| !physical.contains(&name.to_lowercase()));
+
+        let tables: BTreeSet<&str> = sharded.chain(others).collect();
+        let mut checks = Vec::new();
+        for table in tables {
+            checks.extend(self.table_checks(table, former, successors));
+            checks.extend(self.encryption_checks(table, former));
+        }
+        checks
+    }
+
+    fn encryption_checks(&self, table: &str, former: &Self) -> Vec<PlacementCheck> {
+        let schema = self.schema();
+        let (location, definition) = place(&self.rules, &schema, table);
+        let unreadable_rows = |definition| {
+            self.rules
+                .protection
+                .unreadable_rows(&former.rules.protection, table, definition)
+        };
+        let Some(condition) = definition.and_then(unreadable_rows) else {
+            return Vec::new();
+        };
+
+        let check = |(source, physical): (usize, &str)| PlacementCheck {
+            query: format!(
+                "SELECT 1 FROM {} WHERE {condition} LIMIT 1",
+                quoted(physical)
+            ),
+            ..self.check(
+                table,
+                &self.rules.sources[source],
+                physical,
+                Requirement::Encrypted,
+            )
+        };
+        self.homes(table, location).into_iter().map(check).collect()
+    }
+
+    /// Returns the data source and the name of each physical table that can have a table's rows.
+    fn homes<'a>(&'a self, table: &'a str, location: TableLocation) -> Vec<(usize, &'a str)> {
+        match location {
+            TableLocation::Sharded(index) => self.rules.tables[index]
+                .nodes
+                .iter()
+                .map(|node| (node.source, &*node.table))
+                .collect(),
+            TableLocation::Single(source) => vec![(source, table)],
+            _ => (0..self.rules.sources.len())
+                .map(|source| (source, table))
+                .collect(),
+        }
+    }
+
+    fn table_checks(
+        &self,
+        table: &str,
+        former: &Self,
+        successors: &HashMap<Arc<str>, Arc<str>>,
+    ) -> Vec<PlacementCheck> {
+        let (old, _) = place(&former.rules, &former.schema(), table);
+        let (new, _) = place(&self.rules, &self.schema(), table);
+
+        match (old, new) {
+            (TableLocation::Sharded(_), _) => {}
+            (_, TableLocation::Broadcast) => {
+                let has_copy = |source: &Arc<str>| successors.values().any(|kept| kept == source);
+                if matches!(old, TableLocation::Broadcast)
+                    && self.rules.sources.iter().all(has_copy)
+                {
+                    return Vec::new();
+                }
+                return vec![self.check(
+                    table,
+                    &self.rules.sources[0],
+                    table,
+                    Requirement::EqualCopies,
+                )];
+            }
+            (TableLocation::Single(_), _) | (_, TableLocation::Sharded(_)) => {}
+            _ => return Vec::new(),
+        }
+
+        let mut checks = Vec::new();
+        for (source, physical) in former.homes(table, old) {
+            let old_name = &former.rules.sources[source];
+            let new_name = successors.get(old_name);
+            let new_source = new_name.and_then(|name| self.rules.source(name));
+
+            let requirement = match new {
+                TableLocation::Single(home) if Some(home) == new_source && physical == table => {
+                    continue;
+                }
+                TableLocation::Sharded(index) => {
+                    let rule = &self.rules.tables[index];
+                    let is_alike = matches!(old, TableLocation::Sharded(old) if routes_alike(rule, &former.rules.tables[old]));
+                    match rule.nodes.iter().position(|node| {
+                        Some(node.source) == new_source && *node.table == *physical
+                    }) {
+                        Some(_) if is_alike && new_name == Some(old_name) => continue,
+                        Some(node) => Requirement::RoutesTo(node),
+                        None => Requirement::Empty,
+                    }
+                }
+                _ => Requirement::Empty,
+            };
+            checks.push(self.check(table, new_name.unwrap_or(old_name), physical, requirement));
+        }
+        checks
+    }
+
+    fn check(
+        &self,
+        table: &str,
+        source: &Arc<str>,
+        physical: &str,
+        requirement: Requirement,
+    ) -> PlacementCheck {
+        let keys = self
+            .rules
+            .table(table)
+            .map(|index| self.rules.tables[index].key_columns());
+        let keys: Vec<String> = keys.into_iter().flatten().map(quoted).collect();
+
+        let query = match requirement {
+            Requirement::EqualCopies => format!("SELECT COUNT(*) FROM {}", quoted(physical)),
+            Requirement::RoutesTo(_) if !keys.is_empty() => {
+                format!("SELECT {} FROM {}", keys.join(", "), quoted(physical))
+            }
+            _ => format!("SELECT 1 FROM {} LIMIT 1", quoted(physical)),
+        };
+        PlacementCheck {
+            table: table.to_owned(),
+            source: source.clone(),
+            physical: physical.to_owned(),
+            query,
+            requirement,
+        }
+    }
+
+    /// Describes how a row of a check's query violates its requirement, if it does.
+    pub fn placement_violation(
+        &self,
+        check: &PlacementCheck,
+        row: &[Option<Vec<u8>>],
+    ) -> Option<String> {
+        let home = format!("{}.{}", check.source, check.physical);
+        if check.requirement == Requirement::Encrypted {
+            return Some(format!(
+                "{home} has values that are not encrypted with the new keys"
+            ));
+        }
+        let (Requirement::RoutesTo(expected), Some(index)) =
+            (check.requirement, self.rules.table(&check.table))
+        else {
+            return Some(format!(
+                "{home} has rows, and the new rules would not read them"
+            ));
+        };
+
+        let table = &self.rules.tables[index];
+        let keys = table.key_columns();
+        let schema = self.schema();
+        let columns = schema
+            .table(&check.source, &check.physical)
+            .map_or(&[][..], |table| &table.columns);
+        let column = |name: &str| {
+            columns
+                .iter()
+                .find(|column| column.name.eq_ignore_ascii_case(name))
+        };
+        let value = |name: &str| {
+            let Some(text) = row.get(keys.iter().position(|key| *key == name)?)? else {
+                return Some(Literal::Null);
+            };
+            match column(name)?.class {
+                Class::Integer { .. } => String::from_utf8_lossy(text)
+                    .parse()
+                    .ok()
+                    .map(Literal::Integer),
+                _ => Some(Literal::Text(text.clone())),
+            }
+        };
+
+        let context = &Context::default();
+        let lexed = match Lexed::read(b"", context) {
+            Ok(lexed) => lexed,
+            Err(rejection) => return Some(rejection.reason),
+        };
+        let constants = Constants {
+            lexed: &lexed,
+            parameters: &[],
+            context,
+        };
+        let route = Route {
+            table,
+            hint: &Hint::default(),
+            constants,
+            column: &|name| column(name),
+        };
+
+        match route.node(&value) {
+            Ok(node) if node == expected => None,
+            Ok(node) => {
+                let node = &table.nodes[node];
+                let key: Vec<_> = row
+                    .iter()
+                    .flatten()
+                    .map(|text| String::from_utf8_lossy(text))
+                    .collect();
+                Some(format!(
+                    "the key {} is in {home}, but would belong in {}.{}",
+                    key.join(", "),
+                    self.rules.sources[node.source],
+                    node.table
+                ))
+            }
+            Err(rejection) => Some(format!(
+                "a row of {home} cannot be routed: {}",
+                rejection.reason
+            )),
+        }
+    }
+}

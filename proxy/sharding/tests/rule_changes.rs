@@ -1,0 +1,224 @@
+//! Tests of DistSQL, and of the checks that a change of rules needs.
+
+use diwan_document::{Value, parse};
+use diwan_sharding::{
+    Context, DistSql, Options, Planner, Rejection, Requirement, Schema, describe_table_rules,
+    write_yaml,
+};
+use proptest::prelude::*;
+
+const SOURCES: [&str; 2] = ["ds_0", "ds_1"];
+const NO_RULES: &str = "rules: []";
+
+fn changed(yaml: &str, sql: &str) -> Result<String, Rejection> {
+    let Some(DistSql::Change(change)) = DistSql::parse(sql.as_bytes(), &Context::default())? else {
+        panic!("not a change: {sql}");
+    };
+    let mut root = parse(yaml, true).unwrap();
+    change.apply(&mut root)?;
+    Ok(write_yaml(&root))
+}
+
+fn shown(yaml: &str) -> Vec<String> {
+    crate::planner(yaml, &SOURCES, Options::default());
+    describe_table_rules(&parse(yaml, true).unwrap())
+        .iter()
+        .map(|row| row.join("|"))
+        .collect()
+}
+
+fn modulo(count: u32) -> String {
+    format!(
+        "item (STORAGE_UNITS(ds_0, ds_1), SHARDING_COLUMN=id, TYPE(NAME='MOD', PROPERTIES('sharding-count'={count})))"
+    )
+}
+
+fn months(last: u32) -> String {
+    format!(
+        "item (DATANODES('ds_0.item_20260${{1..{last}}}'), TABLE_STRATEGY(TYPE='standard', SHARDING_COLUMN=day, \
+         SHARDING_ALGORITHM(TYPE(NAME='INTERVAL', PROPERTIES('datetime-pattern'='yyyy-MM-dd HH:mm:ss', \
+         'datetime-lower'='2026-01-01 00:00:00', 'datetime-upper'='2026-0{last}-28 00:00:00', \
+         'sharding-suffix-pattern'='yyyyMM', 'datetime-interval-unit'='MONTHS')))))"
+    )
+}
+
+fn created(definition: &str) -> String {
+    changed(
+        NO_RULES,
+        &format!("CREATE SHARDING TABLE RULE {definition}"),
+    )
+    .unwrap()
+}
+
+#[test]
+fn rules_are_created_altered_and_shown() {
+    let automatic = created(&modulo(4));
+    assert_eq!(
+        shown(&automatic),
+        ["item||ds_0,ds_1|||||STANDARD|id|MOD|sharding-count=4|||||"]
+    );
+
+    let alter = r#"/* tool */ alter sharding table rule `item` (
+        DATANODES("ds_0.item", "ds_1.item"), TABLE_STRATEGY(TYPE="none"),
+        DATABASE_STRATEGY(TYPE="complex", SHARDING_COLUMNS=a,b,
+            SHARDING_ALGORITHM(TYPE(NAME="complex_inline", PROPERTIES("algorithm-expression"="ds_${(a + b) % 2}")))),
+        KEY_GENERATE_STRATEGY(COLUMN=id, TYPE(NAME="uuid")),
+        AUDIT_STRATEGY(TYPE(NAME="DML_SHARDING_CONDITIONS"), ALLOW_HINT_DISABLE=true));"#;
+    let expected = "item|ds_0.item,ds_1.item||COMPLEX|a,b|complex_inline|algorithm-expression=ds_${(a + b) % 2}|\
+        NONE||||id|uuid||DML_SHARDING_CONDITIONS|true";
+    assert_eq!(shown(&changed(&automatic, alter).unwrap()), [expected]);
+
+    let repeated = format!("CREATE SHARDING TABLE RULE IF NOT EXISTS {}", modulo(8));
+    assert_eq!(changed(&automatic, &repeated).unwrap(), automatic);
+}
+
+#[test]
+fn mistakes_are_named() {
+    for (sql, expected) in [
+        (
+            "CREATE SHARDING TABLE RULE item (DATANODES('ds_0.a'))",
+            "already exists",
+        ),
+        (
+            "ALTER SHARDING TABLE RULE other (DATANODES('ds_0.a'))",
+            "does not exist",
+        ),
+        (
+            "ALTER SHARDING TABLE RULE item (DATANODE('ds_0.a'))",
+            "unexpected DATANODE",
+        ),
+        (
+            "ALTER SHARDING TABLE RULE item (DATANODES('ds_0.a'), DATANODES('ds_0.b'))",
+            "unexpected DATANODES",
+        ),
+        (
+            "REGISTER STORAGE UNIT ds_2 (HOST='h', PORT=1, USER='u')",
+            "DB is missing",
+        ),
+    ] {
+        let rejection = changed(&created(&modulo(2)), sql).unwrap_err();
+        assert!(rejection.reason.contains(expected), "{sql}: {rejection}");
+    }
+
+    for sql in [
+        "SHOW TABLES",
+        "CREATE TABLE sharding (id INT)",
+        "SELECT 'PREVIEW'",
+    ] {
+        assert_eq!(
+            DistSql::parse(sql.as_bytes(), &Context::default()),
+            Ok(None)
+        );
+    }
+}
+
+/// Returns a planner whose first data source has these tables.
+fn planner(yaml: &str, tables: &[&str]) -> Planner {
+    let mut schema = Schema::default();
+    crate::schema("ds_0", tables, &mut schema);
+    crate::planner(
+        yaml,
+        &SOURCES,
+        Options {
+            schema,
+            ..Options::default()
+        },
+    )
+}
+
+#[test]
+fn only_changes_that_could_misplace_rows_need_checks() {
+    use Requirement::{Empty, EqualCopies, RoutesTo};
+
+    let successors = SOURCES.map(|name| (name.into(), name.into())).into();
+    let single = |source: &str| format!("rules: [!SINGLE {{tables: [{source}.item]}}]");
+    for (old, new, expected) in [
+        (created(&modulo(2)), created(&modulo(2)), vec![]),
+        (created(&months(2)), created(&months(3)), vec![]),
+        (
+            created(&months(3)),
+            created(&months(2)),
+            vec![RoutesTo(0), RoutesTo(1), Empty],
+        ),
+        (created(&months(1)), created(&months(2)), vec![RoutesTo(0)]),
+        (
+            created(&modulo(2)),
+            created(&modulo(4)),
+            vec![RoutesTo(0), RoutesTo(1)],
+        ),
+        (created(&modulo(2)), NO_RULES.into(), vec![Empty, Empty]),
+        (NO_RULES.into(), created(&modulo(2)), vec![Empty]),
+        (NO_RULES.into(), single("ds_0"), vec![]),
+        (NO_RULES.into(), single("ds_1"), vec![Empty]),
+        (
+            NO_RULES.into(),
+            "rules: [!BROADCAST {tables: [item]}]".into(),
+            vec![EqualCopies],
+        ),
+    ] {
+        let tables = ["item: id bigint"];
+        let checks = planner(&new, &tables).placement_checks(&planner(&old, &tables), &successors);
+        let requirements: Vec<_> = checks.iter().map(|check| check.requirement).collect();
+        assert_eq!(requirements, expected, "{old}\n{new}");
+    }
+
+    let [old, new] = [2, 4].map(|count| planner(&created(&modulo(count)), &["item_0: id bigint"]));
+    let check = &new.placement_checks(&old, &successors)[0];
+    assert_eq!(new.placement_violation(check, &[Some("8".into())]), None);
+    assert_eq!(
+        new.placement_violation(check, &[Some("6".into())]).unwrap(),
+        "the key 6 is in ds_0.item_0, but would belong in ds_0.item_2"
+    );
+}
+
+#[test]
+fn a_new_key_or_an_unfilled_cipher_column_needs_a_check() {
+    let encrypted = |key: &str| {
+        format!(
+            "rules: [!ENCRYPT {{tables: {{person: {{columns: {{mail: {{cipher: {{name: secret, encryptorName: aes}}}}}}}}}}, \
+             encryptors: {{aes: {{type: AES, props: {{aes-key-value: {key}}}}}}}}}]"
+        )
+    };
+    let successors = SOURCES.map(|name| (name.into(), name.into())).into();
+    let tables = ["person: mail text; secret text"];
+
+    for (old, condition) in [
+        (encrypted("new"), None),
+        (encrypted("old"), Some("`secret` <> ''")),
+        (
+            NO_RULES.into(),
+            Some("`mail` IS NOT NULL AND `secret` IS NULL"),
+        ),
+    ] {
+        let checks = planner(&encrypted("new"), &tables)
+            .placement_checks(&planner(&old, &tables), &successors);
+        let expected =
+            condition.map(|condition| format!("SELECT 1 FROM `person` WHERE {condition} LIMIT 1"));
+        assert_eq!(checks.first().map(|check| &check.query), expected.as_ref());
+    }
+}
+
+proptest! {
+    #[test]
+    fn any_password_is_stored_unchanged(password in "(?s).{0,20}|[ -~]{0,9}|null|[Nn]o|0[0-9]") {
+        let literal = password.replace('\\', "\\\\").replace('\'', "''");
+        let sql = format!("REGISTER STORAGE UNIT ds (URL='x', USER='u', PASSWORD='{literal}'), CHECK_PRIVILEGES=SELECT,XA");
+
+        let root = parse(&changed(NO_RULES, &sql).unwrap(), true).unwrap();
+        let stored = root.get("dataSources").and_then(|all| all.get("ds")?.get("password"));
+        prop_assert_eq!(&stored.unwrap().value, &Value::Text(password));
+    }
+
+    #[test]
+    fn a_damaged_definition_is_rejected_or_yields_valid_yaml(cut: prop::sample::Index, inserted in "[(),='a1 -]{0,6}") {
+        let mut definition = months(2);
+        definition.insert_str(cut.index(definition.len()), &inserted);
+        let sql = format!("CREATE SHARDING TABLE RULE {definition}");
+
+        if let Ok(Some(_)) = DistSql::parse(sql.as_bytes(), &Context::default())
+            && let Ok(yaml) = changed(NO_RULES, &sql)
+        {
+            prop_assert_eq!(write_yaml(&parse(&yaml, true).unwrap()), yaml);
+        }
+    }
+}
