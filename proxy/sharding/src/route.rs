@@ -36,6 +36,30 @@ struct Known {
     highs: Vec<Bound<Key>>,
 }
 
+impl Known {
+    /// Widens the constraints to the start of each time's day. Releases before 0.3 ignored the time
+    /// of day when they routed a row, so their rows are in the shard of that midnight.
+    fn include_midnights(&mut self) {
+        let midnight = |key: &Key| match key {
+            Key::Time(time) if time.start_of_day() != *time => Some(Key::Time(time.start_of_day())),
+            _ => None,
+        };
+
+        for values in &mut self.values {
+            for index in 0..values.len() {
+                if let Reach::Key(key) = &values[index] {
+                    values.extend(midnight(key).map(Reach::Key));
+                }
+            }
+        }
+        for low in &mut self.lows {
+            if let Bound::Included(Key::Time(time)) | Bound::Excluded(Key::Time(time)) = low {
+                *low = Bound::Included(Key::Time(time.start_of_day()));
+            }
+        }
+    }
+}
+
 impl Route<'_, '_> {
     /// Marks the nodes that may hold matching rows, given the constraints on each key column.
     pub(crate) fn nodes<'s>(&self, limits: &dyn Fn(&str) -> Vec<Limit<'s>>) -> Vec<bool> {
@@ -116,6 +140,10 @@ impl Route<'_, '_> {
                     }
                 }
             }
+        }
+
+        if self.table.has_exact_key != Some(true) {
+            known.include_midnights();
         }
         known
     }

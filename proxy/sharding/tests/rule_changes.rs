@@ -222,3 +222,47 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_lookup_finds_the_rows_that_earlier_releases_routed_by_their_midnight() {
+    let hourly = months(1)
+        .replace("20260${1..1}", "0${0..3}")
+        .replace("yyyyMM", "HH")
+        .replace("MONTHS", "HOURS");
+    let rules = created(&hourly);
+    let exact = rules.replace(
+        "actualDataNodes",
+        "exactShardingKey: true\n        actualDataNodes",
+    );
+    let select = "SELECT day FROM item WHERE day = '2026-01-01 02:30:00'";
+
+    for (rules, sql, expected) in [
+        (
+            &rules,
+            "INSERT INTO item VALUES ('2026-01-01 02:30:00')",
+            [false, true],
+        ),
+        (&rules, select, [true, true]),
+        (
+            &rules,
+            "DELETE FROM item WHERE day BETWEEN '2026-01-01 02:00:00' AND '2026-01-01 02:50:00'",
+            [true, true],
+        ),
+        (&exact, select, [false, true]),
+    ] {
+        let plan = planner(rules, &["item_00: day datetime"]).plan(
+            sql.as_bytes(),
+            &[],
+            &Context::default(),
+        );
+        let diwan_sharding::Action::Run { parts, .. } = plan.unwrap().action else {
+            panic!("{sql}");
+        };
+        let is_used = |table| {
+            parts
+                .iter()
+                .any(|part| String::from_utf8_lossy(&part.sql).contains(table))
+        };
+        assert_eq!(["item_00", "item_02"].map(is_used), expected, "{sql}");
+    }
+}

@@ -232,7 +232,7 @@ impl Cluster {
                 .await;
         }
 
-        let why = match status {
+        let reason = match status {
             Ok(Some(seconds)) => {
                 let seconds = seconds.and_then(|text| String::from_utf8_lossy(&text).parse().ok());
                 return Ok(seconds.map_or(Lag::Stopped, Lag::Seconds));
@@ -247,7 +247,7 @@ impl Cluster {
             return Ok(Lag::Stopped);
         }
         if self.health[backend.source].observed().lag != Lag::Unknown {
-            tracing::warn!(database = %backend.name, why, "cannot read the lag of a replica; it serves reads even if it is out of date");
+            tracing::warn!(database = %backend.name, reason, "cannot read the lag of a replica; it serves reads even if it is out of date");
         }
         Ok(Lag::Unknown)
     }

@@ -62,8 +62,9 @@ impl Session {
     /// Acquires all connections that the batch needs, in data source order. In row order, two
     /// sessions could deadlock, each holding the last connection that the other needs.
     async fn take_all(&mut self, sql: &[u8], mut bulk: Bulk<'_>) -> Result<(), CommandError> {
-        let (mut sources, all) = (BTreeSet::new(), self.database.primaries().len());
-        while sources.len() < all
+        let mut sources = BTreeSet::new();
+        let source_count = self.database.primaries().len();
+        while sources.len() < source_count
             && let Some(row) = bulk.row().map_err(wrong_arguments)?
         {
             let stored = self.protect(sql, &row)?;

@@ -123,6 +123,7 @@ pub(crate) async fn sweep_shard(
     let name = server.name().clone();
     let mut sweep = Sweep::default();
     let logs_now = logs.all();
+
     // Collect the unfinished transactions before listing the branches. One decided later could be
     // missing from the list and be mistaken for committed.
     let unfinished: Vec<Vec<_>> = logs_now
@@ -135,6 +136,7 @@ pub(crate) async fn sweep_shard(
         })
         .collect();
     let branches = server.branches().await?;
+
     for branch in &branches {
         // Only the holder of a branch's log can tell whether a commit was decided.
         let Some(log) = logs_now.iter().find(|log| log.name == branch.log) else {
@@ -167,6 +169,7 @@ pub(crate) async fn sweep_shard(
             }
         }
     }
+
     // Every branch is prepared before the decision is logged. A decided branch that is no longer
     // listed has therefore been committed, unless the database lost it.
     for (log, unfinished) in logs_now.iter().zip(unfinished) {
@@ -184,6 +187,7 @@ pub(crate) async fn sweep_shard(
             members.iter().for_each(|member| logs.swept(log, member));
         }
     }
+
     if sweep.inherited > 0 {
         tracing::warn!(
             database = %name,

@@ -3,8 +3,9 @@
 use diwan_document::{Node, TAG, Value};
 
 use super::clause::Clause;
-use super::yaml::{entries, entry_mut, node, remove, set, text, write_yaml};
+use super::yaml::{entry_mut, new_node, remove_key, scalar_text, set_text, write_yaml};
 use crate::Rejection;
+use crate::rules::read::entries;
 
 /// The keys of a table that DistSQL defines. `ALTER` keeps all others.
 const TABLE_KEYS: [&str; 7] = [
@@ -16,6 +17,8 @@ const TABLE_KEYS: [&str; 7] = [
     "keyGenerateStrategy",
     "auditStrategy",
 ];
+
+const KEY_EPOCH: &str = "epoch-utc-offset";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
@@ -99,10 +102,10 @@ impl RuleChange {
         };
 
         let source = entry_mut(sources, &unit.name);
-        set(source, "url", &url);
-        set(source, "username", unit.value_of("USER")?);
+        set_text(source, "url", &url);
+        set_text(source, "username", unit.value_of("USER")?);
         if let Some(password) = unit.find("PASSWORD") {
-            set(source, "password", password.text()?);
+            set_text(source, "password", password.text()?);
         }
         unit.find("PROPERTIES")
             .map_or(Ok(()), |properties| set_properties(source, properties))
@@ -125,29 +128,48 @@ impl RuleChange {
                     "Use CREATE SHARDING TABLE RULE",
                 ));
             }
-            (None, _) => ("", node(Value::Null)),
+            (None, _) => ("", new_node(Value::Null)),
         };
-        TABLE_KEYS.iter().for_each(|key| remove(&mut table, key));
+        let former_epoch = key_epoch(&table, rule);
+        TABLE_KEYS
+            .iter()
+            .for_each(|key| remove_key(&mut table, key));
 
         let section = define_nodes(definition, &mut table, rule)?;
         define_key_and_audit(definition, &mut table, rule)?;
+        if let Some(offset) = former_epoch.filter(|_| key_epoch(&table, rule).is_none()) {
+            let reason = format!("without {KEY_EPOCH}, the generated keys of {name} could repeat");
+            let remedy = format!("Add '{KEY_EPOCH}'='{offset}' to the key generator's PROPERTIES");
+            return Err(Rejection::unsupported(reason, remedy));
+        }
 
         if !former_section.is_empty() && former_section != section {
-            remove(entry_mut(rule, former_section), name);
+            remove_key(entry_mut(rule, former_section), name);
         }
         *entry_mut(entry_mut(rule, section), name) = table;
         Ok(())
     }
 }
 
+/// Returns the epoch of a table's key generator, if it has an explicit one.
+fn key_epoch(table: &Node, rule: &Node) -> Option<String> {
+    let name = scalar_text(table.get("keyGenerateStrategy")?.get("keyGeneratorName"));
+    let offset = rule
+        .get("keyGenerators")?
+        .get(&name)?
+        .get("props")?
+        .get(KEY_EPOCH)?;
+    Some(scalar_text(Some(offset)))
+}
+
 /// Returns the `!SHARDING` rule, and creates it if necessary.
 fn sharding_rule(rules: &mut Vec<Node>) -> &mut Node {
     let position = rules
         .iter()
-        .position(|rule| text(rule.get(TAG)) == "SHARDING");
+        .position(|rule| scalar_text(rule.get(TAG)) == "SHARDING");
     if position.is_none() {
-        rules.insert(0, node(Value::Null));
-        set(&mut rules[0], TAG, "SHARDING");
+        rules.insert(0, new_node(Value::Null));
+        set_text(&mut rules[0], TAG, "SHARDING");
     }
     &mut rules[position.unwrap_or(0)]
 }
@@ -167,20 +189,20 @@ fn define_nodes(
             definition,
         )?;
 
-        set(table, "actualDataSources", &units.list());
+        set_text(table, "actualDataSources", &units.list());
         let strategy = entry_mut(entry_mut(table, "shardingStrategy"), "standard");
-        set(
+        set_text(
             strategy,
             "shardingColumn",
             definition.value_of("SHARDING_COLUMN")?,
         );
-        set(strategy, "shardingAlgorithmName", &algorithm);
+        set_text(strategy, "shardingAlgorithmName", &algorithm);
         return Ok("autoTables");
     }
 
     definition
         .allow("DATANODES DATABASE_STRATEGY TABLE_STRATEGY KEY_GENERATE_STRATEGY AUDIT_STRATEGY")?;
-    set(
+    set_text(
         table,
         "actualDataNodes",
         &definition.child("DATANODES")?.list(),
@@ -217,14 +239,14 @@ fn define_strategy(
         ("SHARDING_COLUMNS", "shardingColumns"),
     ] {
         if let Some(columns) = clause.find(name) {
-            set(strategy, key, columns.text()?);
+            set_text(strategy, key, columns.text()?);
         }
     }
 
     let algorithm = clause.child("SHARDING_ALGORITHM")?;
     algorithm.allow("TYPE")?;
     let name = add_algorithm(entry_mut(rule, "shardingAlgorithms"), prefix, algorithm)?;
-    set(strategy, "shardingAlgorithmName", &name);
+    set_text(strategy, "shardingAlgorithmName", &name);
     Ok(())
 }
 
@@ -237,15 +259,16 @@ fn define_key_and_audit(
         key.allow("COLUMN TYPE")?;
         let generator = add_algorithm(entry_mut(rule, "keyGenerators"), &definition.name, key)?;
         let strategy = entry_mut(table, "keyGenerateStrategy");
-        set(strategy, "column", key.value_of("COLUMN")?);
-        set(strategy, "keyGeneratorName", &generator);
+        set_text(strategy, "column", key.value_of("COLUMN")?);
+        set_text(strategy, "keyGeneratorName", &generator);
     }
 
     if let Some(audit) = definition.find("AUDIT_STRATEGY") {
         audit.allow("TYPE ALLOW_HINT_DISABLE")?;
         let auditor = add_algorithm(entry_mut(rule, "auditors"), &definition.name, audit)?;
         let strategy = entry_mut(table, "auditStrategy");
-        entry_mut(strategy, "auditorNames").value = Value::List(vec![node(Value::Text(auditor))]);
+        entry_mut(strategy, "auditorNames").value =
+            Value::List(vec![new_node(Value::Text(auditor))]);
         if let Some(allows_hint) = audit.find("ALLOW_HINT_DISABLE") {
             entry_mut(strategy, "allowHintDisable").value =
                 Value::Bool(allows_hint.text()?.eq_ignore_ascii_case("true"));
@@ -265,8 +288,8 @@ fn add_algorithm(
     clause.allow("NAME PROPERTIES")?;
     let kind = clause.value_of("NAME")?;
 
-    let mut algorithm = node(Value::Null);
-    set(&mut algorithm, "type", kind);
+    let mut algorithm = new_node(Value::Null);
+    set_text(&mut algorithm, "type", kind);
     if let Some(properties) = clause.find("PROPERTIES") {
         set_properties(entry_mut(&mut algorithm, "props"), properties)?;
     }
@@ -291,7 +314,7 @@ fn add_algorithm(
 
 fn set_properties(map: &mut Node, properties: &Clause) -> Result<(), Rejection> {
     for property in &properties.children {
-        set(map, &property.name, property.text()?);
+        set_text(map, &property.name, property.text()?);
     }
     Ok(())
 }

@@ -2,7 +2,8 @@
 
 use diwan_document::{Entry, Node, TAG};
 
-use super::yaml::{entries, text};
+use super::yaml::scalar_text;
+use crate::rules::read::entries;
 
 /// The columns of [`describe_table_rules`].
 pub const TABLE_RULE_COLUMNS: [&str; 16] = [
@@ -30,7 +31,7 @@ pub fn describe_table_rules(root: &Node) -> Vec<Vec<String>> {
     let mut rows = Vec::new();
     for rule in rules
         .iter()
-        .filter(|rule| text(rule.get(TAG)) == "SHARDING")
+        .filter(|rule| scalar_text(rule.get(TAG)) == "SHARDING")
     {
         let tables = entries(rule.get("tables"))
             .iter()
@@ -58,8 +59,8 @@ fn describe_table(
 
     let mut row = vec![
         name.clone(),
-        text(table.get("actualDataNodes")),
-        text(table.get("actualDataSources")),
+        scalar_text(table.get("actualDataNodes")),
+        scalar_text(table.get("actualDataSources")),
     ];
     row.extend(describe_strategy(
         rule,
@@ -67,7 +68,7 @@ fn describe_table(
     ));
     row.extend(describe_strategy(rule, automatic.or(strategy("table"))));
 
-    row.push(text(setting("keyGenerate", "column")));
+    row.push(scalar_text(setting("keyGenerate", "column")));
     row.extend(describe_algorithm(
         rule.get("keyGenerators"),
         setting("keyGenerate", "keyGeneratorName"),
@@ -80,7 +81,7 @@ fn describe_table(
         .iter()
         .map(|name| describe_algorithm(rule.get("auditors"), Some(name)));
     row.push(auditors.map(|[kind, _]| kind).collect::<Vec<_>>().join(","));
-    row.push(text(setting("audit", "allowHintDisable")));
+    row.push(scalar_text(setting("audit", "allowHintDisable")));
     row
 }
 
@@ -106,7 +107,7 @@ fn describe_strategy(rule: &Node, strategy: Option<&Node>) -> [String; 4] {
     );
     [
         kind.to_ascii_uppercase(),
-        text(columns),
+        scalar_text(columns),
         algorithm,
         properties,
     ]
@@ -114,12 +115,12 @@ fn describe_strategy(rule: &Node, strategy: Option<&Node>) -> [String; 4] {
 
 /// Returns the type and the properties of a named algorithm.
 fn describe_algorithm(algorithms: Option<&Node>, name: Option<&Node>) -> [String; 2] {
-    let setting = |key: &str| algorithms?.get(&text(name))?.get(key);
+    let setting = |key: &str| algorithms?.get(&scalar_text(name))?.get(key);
     let properties = entries(setting("props"))
         .iter()
-        .map(|entry| format!("{}={}", entry.key, text(Some(&entry.node))));
+        .map(|entry| format!("{}={}", entry.key, scalar_text(Some(&entry.node))));
     [
-        text(setting("type")),
+        scalar_text(setting("type")),
         properties.collect::<Vec<_>>().join(","),
     ]
 }

@@ -2,24 +2,15 @@
 
 use diwan_document::{Entry, Node, TAG, Value};
 
-pub(super) fn node(value: Value) -> Node {
+pub(super) fn new_node(value: Value) -> Node {
     Node { line: 1, value }
 }
 
-pub(super) fn entries(node: Option<&Node>) -> &[Entry] {
-    match node.map(|node| &node.value) {
-        Some(Value::Map(entries)) => entries,
-        _ => &[],
-    }
-}
-
 /// Returns a scalar as text. Anything else is empty.
-pub(super) fn text(node: Option<&Node>) -> String {
-    match node.map(|node| &node.value) {
-        Some(Value::Text(text) | Value::Number(text)) => text.clone(),
-        Some(Value::Bool(value)) => value.to_string(),
-        _ => String::new(),
-    }
+pub(super) fn scalar_text(node: Option<&Node>) -> String {
+    node.and_then(crate::rules::read::text)
+        .unwrap_or_default()
+        .to_owned()
 }
 
 /// Returns the value of a key in a mapping, and creates both if necessary.
@@ -38,18 +29,18 @@ pub(super) fn entry_mut<'a>(map: &'a mut Node, key: &str) -> &'a mut Node {
         entries.push(Entry {
             key: key.to_owned(),
             line: 1,
-            node: node(Value::Null),
+            node: new_node(Value::Null),
         });
         entries.len() - 1
     });
     &mut entries[position].node
 }
 
-pub(super) fn set(map: &mut Node, key: &str, text: &str) {
+pub(super) fn set_text(map: &mut Node, key: &str, text: &str) {
     entry_mut(map, key).value = Value::Text(text.to_owned());
 }
 
-pub(super) fn remove(map: &mut Node, key: &str) {
+pub(super) fn remove_key(map: &mut Node, key: &str) {
     if let Value::Map(entries) = &mut map.value {
         entries.retain(|entry| !entry.key.eq_ignore_ascii_case(key));
     }
@@ -66,8 +57,8 @@ pub fn write_yaml(root: &Node) -> String {
 fn write_value(node: &Node, indent: usize, yaml: &mut String) {
     match &node.value {
         Value::Null => yaml.push_str(" null"),
-        Value::Bool(_) | Value::Number(_) => yaml.extend([" ", &text(Some(node))]),
-        Value::Text(text) => yaml.extend([" ", &scalar(text)]),
+        Value::Bool(_) | Value::Number(_) => yaml.extend([" ", &scalar_text(Some(node))]),
+        Value::Text(text) => yaml.extend([" ", &quote_if_needed(text)]),
         Value::List(items) if items.is_empty() => yaml.push_str(" []"),
         Value::List(items) => {
             for item in items {
@@ -79,9 +70,9 @@ fn write_value(node: &Node, indent: usize, yaml: &mut String) {
             let mut entries = &entries[..];
             if let [tag, others @ ..] = entries
                 && tag.key == TAG
-                && is_plain(&text(Some(&tag.node)))
+                && is_plain(&scalar_text(Some(&tag.node)))
             {
-                yaml.extend([" !", &text(Some(&tag.node))]);
+                yaml.extend([" !", &scalar_text(Some(&tag.node))]);
                 entries = others;
             }
 
@@ -89,7 +80,7 @@ fn write_value(node: &Node, indent: usize, yaml: &mut String) {
                 yaml.push_str(" {}");
             }
             for entry in entries {
-                yaml.extend(["\n", &" ".repeat(indent), &scalar(&entry.key), ":"]);
+                yaml.extend(["\n", &" ".repeat(indent), &quote_if_needed(&entry.key), ":"]);
                 write_value(&entry.node, indent + 2, yaml);
             }
         }
@@ -106,7 +97,7 @@ fn is_plain(text: &str) -> bool {
         && !reserved.iter().any(|word| word.eq_ignore_ascii_case(text))
 }
 
-fn scalar(text: &str) -> String {
+fn quote_if_needed(text: &str) -> String {
     if is_plain(text) {
         return text.to_owned();
     }

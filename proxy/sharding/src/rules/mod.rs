@@ -66,7 +66,7 @@ pub(crate) struct ShardedTable {
     pub key: Option<GeneratedKey>,
     /// Whether an auditor requires a condition on the shard key.
     pub needs_key: bool,
-    /// The value of `exactShardingKey`: whether a string key is always spelled as it is stored.
+    /// The value of `exactShardingKey`: whether each row is in the shard of the key that finds it.
     pub has_exact_key: Option<bool>,
 }
 
