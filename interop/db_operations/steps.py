@@ -141,6 +141,8 @@ class Steps:
         exported = self.proxy.client().value("EXPORT DATABASE CONFIGURATION")
         self.proxy.write_files(exported, "guest")
         self.proxy.reload()
+        # The other proxy's unchanged files must not undo the change.
+        self.other_proxy.reload()
         guest = self.other_proxy.client("guest")
         guest("BEGIN", "INSERT INTO transfer VALUES (-3, 0, 1, 1)")
 

@@ -81,7 +81,7 @@ fn a_group_follows_its_only_writable_member() {
 
     old.client("").ok("SET GLOBAL read_only = ON");
     wait_for_server(&mut client, LOCK, new);
-    assert_eq!(in_transaction.error("COMMIT"), 1158);
+    assert_eq!(&in_transaction.query("COMMIT").unwrap_err().state, b"40001");
     // The former primary does not replicate, so it must not serve reads.
     assert_eq!(
         [client.text(READ), client.text(READ)],
@@ -171,8 +171,15 @@ fn a_dead_first_shard_fails_only_the_statements_that_need_it() {
     let addresses = [first.address(), servers()[0].address()];
     let earlier = Running::with(&addresses, "dead_first", |text| text, None);
     earlier.client().ok("CREATE TABLE rate (percent INT)");
+    earlier.client().ok("CREATE TABLE single (id INT)");
+    let mut lock_owner = earlier.client();
+    lock_owner.ok("DO GET_LOCK('name', 0)");
+    let mut idle = earlier.client();
+    idle.ok("BEGIN");
+    idle.ok("INSERT INTO item VALUES (2, 2), (3, 3)");
 
     first.kill();
+    assert!(lock_owner.is_ended());
     eventually("the failed check", || !earlier.proxy.databases()[0].is_up);
 
     for running in [
@@ -201,8 +208,14 @@ fn a_dead_first_shard_fails_only_the_statements_that_need_it() {
             "SELECT GET_LOCK('name', 0)",
             "SELECT * FROM rate FOR UPDATE",
             "INSERT INTO rate VALUES (1)",
+            "CREATE TABLE IF NOT EXISTS single (id INT)",
         ] {
             assert_eq!(client.error(sql), 1429, "{sql}");
         }
+        assert!(
+            running
+                .reload(|text| text.replace("[rate]", "[rate, single]"))
+                .is_err()
+        );
     }
 }

@@ -45,6 +45,7 @@ fn a_new_table_reaches_open_transactions_and_prepared_statements() {
     client.ok("INSERT INTO item VALUES (1), (2)");
 
     admin.ok(&rule("ALTER", 2, 4));
+    assert_eq!(admin.error(&CREATE.replace("BIGINT", "TINYINT")), 1235);
     admin.ok(CREATE);
     admin.ok("INSERT INTO visit VALUES (2)");
 
@@ -103,6 +104,11 @@ fn a_row_that_is_committed_during_a_change_is_not_misplaced() {
             .affected_rows,
         1
     );
+
+    let mut root = servers()[0].client("concurrent_row");
+    root.ok("CREATE TABLE visit_2 SELECT * FROM visit_1");
+    assert_eq!(other.error(&rule("ALTER", 2, 4)), 9001);
+    root.ok("DELETE FROM visit_2");
     other.ok(&rule("ALTER", 2, 3));
 }
 
@@ -130,6 +136,10 @@ fn a_storage_unit_must_be_reachable_and_have_the_broadcast_tables() {
         root.ok(remedy);
     }
     admin.ok(&register);
+    let twin = admin
+        .query(&register.replacen("extra", "twin", 1))
+        .unwrap_err();
+    assert!(twin.to_string().contains("the same database"), "{twin}");
 
     admin.ok("INSERT INTO rate VALUES (3)");
     assert_eq!(root.text("SELECT percent FROM units_extra.rate"), "3");

@@ -55,6 +55,7 @@ fn a_snapshot_sees_whole_transfers_of_another_proxy() {
     create_accounts(&mut writing.client());
     let reading = start(&server);
     let mut reader = reading.client();
+    reader.ok("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED");
 
     assert_constant_total(writing.client(), || {
         reader.ok(SNAPSHOT);
@@ -94,6 +95,7 @@ fn neither_a_stuck_pause_nor_a_stuck_branch_blocks_commits() {
     let mut client = running.client();
     create_accounts(&mut client);
 
+    assert_eq!(client.error("SELECT GET_LOCK('Diwan.pause', 0)"), 1235);
     let mut holder = server.client("");
     holder.ok("DO GET_LOCK('diwan.pause', 0)");
     client.ok(TRANSFER);

@@ -7,13 +7,15 @@ use crate::constant::{Constants, Literal};
 use crate::hint::Hint;
 use crate::lexer::Lexed;
 use crate::names::{TableLocation, place};
+use crate::protection::Handover;
+use crate::rewrite::identifier;
 use crate::route::Route;
 use crate::rules::{ShardedTable, Strategy};
 use crate::schema::Class;
 use crate::{Context, Planner};
 
 /// A query on one physical table, whose result decides whether a change of rules is safe.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct PlacementCheck {
     /// Name of the logical table.
     pub table: String,
@@ -25,6 +27,9 @@ pub struct PlacementCheck {
     pub query: String,
     /// The condition on the query's result.
     pub requirement: Requirement,
+    /// Whether a write under the old rules could violate the requirement after the check.
+    pub conflicts_with_writes: bool,
+    handover: Option<Handover>,
 }
 
 /// The condition of a [`PlacementCheck`].
@@ -36,15 +41,11 @@ pub enum Requirement {
     RoutesTo(usize),
     /// The result is the same on all data sources of the new rules.
     EqualCopies,
-    /// There is no row, because the query selects values that the new encryptors would not find.
+    /// The two columns of each row represent the same value, under the old and the new encryption.
     Encrypted,
 }
 
-pub(crate) fn quoted(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
-}
-
-fn extends(new: &Strategy, old: &Strategy) -> bool {
+fn strategy_extends(new: &Strategy, old: &Strategy) -> bool {
     match (new, old) {
         (Strategy::Columns(new_columns, new), Strategy::Columns(old_columns, old)) => {
             new_columns == old_columns && new.extends(old)
@@ -67,8 +68,8 @@ fn routes_alike(new: &ShardedTable, old: &ShardedTable) -> bool {
         && new.is_auto == old.is_auto
         && new.source_naming == old.source_naming
         && new.table_naming == old.table_naming
-        && extends(&new.by_source, &old.by_source)
-        && extends(&new.by_table, &old.by_table)
+        && strategy_extends(&new.by_source, &old.by_source)
+        && strategy_extends(&new.by_table, &old.by_table)
 }
 
 impl Planner {
@@ -91,6 +92,7 @@ impl Planner {
         let mut checks = Vec::new();
         for table in tables {
             checks.extend(self.table_checks(table, former, successors));
+            checks.extend(self.added_node_checks(table, former));
             checks.extend(self.encryption_checks(table, former));
         }
         checks
@@ -99,28 +101,61 @@ impl Planner {
     fn encryption_checks(&self, table: &str, former: &Self) -> Vec<PlacementCheck> {
         let schema = self.schema();
         let (location, definition) = place(&self.rules, &schema, table);
-        let unreadable_rows = |definition| {
-            self.rules
-                .protection
-                .unreadable_rows(&former.rules.protection, table, definition)
-        };
-        let Some(condition) = definition.and_then(unreadable_rows) else {
+
+        let mut checks = Vec::new();
+        for handover in self
+            .rules
+            .protection
+            .handovers(&former.rules.protection, table)
+        {
+            let Some(columns) = definition.and_then(|definition| handover.select_list(definition))
+            else {
+                continue;
+            };
+            for (source, physical) in self.homes(table, location) {
+                checks.push(PlacementCheck {
+                    query: format!("SELECT {columns} FROM {}", identifier(physical)),
+                    handover: Some(handover.clone()),
+                    ..self.check(
+                        table,
+                        &self.rules.sources[source],
+                        physical,
+                        Requirement::Encrypted,
+                    )
+                });
+            }
+        }
+        checks
+    }
+
+    /// Returns whether queries use the same stored columns and keys as those of `former`.
+    pub fn has_encryption_of(&self, former: &Self) -> bool {
+        self.rules.protection.reads_like(&former.rules.protection)
+    }
+
+    /// Returns the checks of existing tables that become data nodes, such as a copy of another one.
+    fn added_node_checks(&self, table: &str, former: &Self) -> Vec<PlacementCheck> {
+        let Some((new, old)) = self.rules.table(table).zip(former.rules.table(table)) else {
             return Vec::new();
         };
+        let old_nodes = former.rules.tables[old].nodes.iter();
+        let old_nodes: BTreeSet<_> = old_nodes
+            .map(|node| (&former.rules.sources[node.source], &node.table))
+            .collect();
 
-        let check = |(source, physical): (usize, &str)| PlacementCheck {
-            query: format!(
-                "SELECT 1 FROM {} WHERE {condition} LIMIT 1",
-                quoted(physical)
-            ),
-            ..self.check(
-                table,
-                &self.rules.sources[source],
-                physical,
-                Requirement::Encrypted,
-            )
-        };
-        self.homes(table, location).into_iter().map(check).collect()
+        let mut checks = Vec::new();
+        for (index, node) in self.rules.tables[new].nodes.iter().enumerate() {
+            let source = &self.rules.sources[node.source];
+            if !old_nodes.contains(&(source, &node.table))
+                && self.schema().table(source, &node.table).is_some()
+            {
+                checks.push(PlacementCheck {
+                    conflicts_with_writes: false,
+                    ..self.check(table, source, &node.table, Requirement::RoutesTo(index))
+                });
+            }
+        }
+        checks
     }
 
     /// Returns the data source and the name of each physical table that can have a table's rows.
@@ -206,14 +241,14 @@ impl Planner {
             .rules
             .table(table)
             .map(|index| self.rules.tables[index].key_columns());
-        let keys: Vec<String> = keys.into_iter().flatten().map(quoted).collect();
+        let keys: Vec<String> = keys.into_iter().flatten().map(identifier).collect();
 
         let query = match requirement {
-            Requirement::EqualCopies => format!("SELECT COUNT(*) FROM {}", quoted(physical)),
+            Requirement::EqualCopies => format!("SELECT COUNT(*) FROM {}", identifier(physical)),
             Requirement::RoutesTo(_) if !keys.is_empty() => {
-                format!("SELECT {} FROM {}", keys.join(", "), quoted(physical))
+                format!("SELECT {} FROM {}", keys.join(", "), identifier(physical))
             }
-            _ => format!("SELECT 1 FROM {} LIMIT 1", quoted(physical)),
+            _ => format!("SELECT 1 FROM {} LIMIT 1", identifier(physical)),
         };
         PlacementCheck {
             table: table.to_owned(),
@@ -221,6 +256,8 @@ impl Planner {
             physical: physical.to_owned(),
             query,
             requirement,
+            conflicts_with_writes: true,
+            handover: None,
         }
     }
 
@@ -231,10 +268,10 @@ impl Planner {
         row: &[Option<Vec<u8>>],
     ) -> Option<String> {
         let home = format!("{}.{}", check.source, check.physical);
-        if check.requirement == Requirement::Encrypted {
-            return Some(format!(
-                "{home} has values that are not encrypted with the new keys"
-            ));
+        if let Some(handover) = &check.handover {
+            return handover
+                .violation(row)
+                .map(|cause| format!("in {home}, {cause}"));
         }
         let (Requirement::RoutesTo(expected), Some(index)) =
             (check.requirement, self.rules.table(&check.table))

@@ -250,7 +250,10 @@ impl Route<'_, '_> {
                         );
                     };
                     match written(&literal, (self.column)(name), wants_text) {
-                        Ok(key) => keys.push((&**name, key)),
+                        Ok(key) => {
+                            (self.column)(name).map_or(Ok(()), |column| column.check_fits(&key))?;
+                            keys.push((&**name, key));
+                        }
                         Err(why) => {
                             return refuse(
                                 format!("the value of the shard key {table}.{name} {why}"),

@@ -1,12 +1,14 @@
 //! Table metadata read from the database servers.
 
 mod functions;
+mod limits;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::Rules;
 pub(crate) use functions::{FunctionEffect, LOCK_FUNCTIONS, StoredFunction};
+pub(crate) use limits::{integer_range, type_length};
 
 /// Query for table metadata. Run it on every data source with the text protocol and pass the rows
 /// to [`Schema::add`], at startup and after each [`crate::Plan::changes_schema`].
@@ -42,6 +44,8 @@ pub struct Schema {
     table_names: HashSet<String>,
     /// The data sources that are down.
     unavailable: Vec<Arc<str>>,
+    /// A data source whose tables are unknown, because it has been down since the start.
+    pub unread: Option<Arc<str>>,
     sources: HashMap<Arc<str>, HashMap<String, Table>>,
     /// The data source of each procedure, function and trigger, by its lower-case name.
     programs: HashMap<String, Arc<str>>,

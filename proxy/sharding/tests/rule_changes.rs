@@ -182,19 +182,41 @@ fn a_new_key_or_an_unfilled_cipher_column_needs_a_check() {
     let successors = SOURCES.map(|name| (name.into(), name.into())).into();
     let tables = ["person: mail text; secret text"];
 
-    for (old, condition) in [
-        (encrypted("new"), None),
-        (encrypted("old"), Some("`secret` <> ''")),
-        (
-            NO_RULES.into(),
-            Some("`mail` IS NOT NULL AND `secret` IS NULL"),
-        ),
+    let hello = "6teWOMvV0B6j0/eZhjRvkA==";
+    let key = &encrypted("example-key")[..];
+    let checks = |old: &str, new: &str| {
+        planner(new, &tables).placement_checks(&planner(old, &tables), &successors)
+    };
+    assert!(checks(key, key).is_empty());
+
+    for (old, new, row, is_accepted) in [
+        (NO_RULES, key, [Some("hello"), Some(hello)], true),
+        (NO_RULES, key, [None, None], true),
+        (NO_RULES, key, [Some("hello"), None], false),
+        (NO_RULES, key, [Some("hello"), Some("")], false),
+        (NO_RULES, key, [Some("changed"), Some(hello)], false),
+        (key, NO_RULES, [Some(hello), Some("hello")], true),
+        (key, NO_RULES, [Some(hello), Some("stale")], false),
+        (key, &encrypted("other"), [Some(hello), Some(hello)], false),
     ] {
-        let checks = planner(&encrypted("new"), &tables)
-            .placement_checks(&planner(&old, &tables), &successors);
-        let expected =
-            condition.map(|condition| format!("SELECT 1 FROM `person` WHERE {condition} LIMIT 1"));
-        assert_eq!(checks.first().map(|check| &check.query), expected.as_ref());
+        let values = row.map(|value| value.map(Vec::from));
+        let violation = planner(new, &tables).placement_violation(&checks(old, new)[0], &values);
+        assert_eq!(violation.is_none(), is_accepted, "{row:?}");
+    }
+}
+
+#[test]
+fn a_key_that_the_server_would_change_is_rejected() {
+    for (column, key, number) in [("tinyint", "200", 1264), ("varchar(2)", "'123'", 1406)] {
+        let planner = planner(&created(&modulo(2)), &[&format!("item_0: id {column}")]);
+        let sql = format!("INSERT IGNORE INTO item VALUES ({key})");
+        assert_eq!(
+            planner
+                .plan(sql.as_bytes(), &[], &Context::default())
+                .unwrap_err()
+                .number,
+            number
+        );
     }
 }
 

@@ -307,6 +307,11 @@ impl Backend {
         self.is_answered() && self.packets.is_silent().await
     }
 
+    /// Waits until the server closes the idle connection, or the circuit breaker interrupts it.
+    pub(crate) async fn closed(&mut self) {
+        self.packets.closed().await;
+    }
+
     /// Marks the connection as broken, so that it is not returned to the pool.
     pub(crate) fn close(&mut self) {
         self.is_broken = true;

@@ -17,7 +17,7 @@ mod write_gate;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, RwLock};
 
 use diwan_mysql::Greeting;
 use diwan_net::ServerTls;
@@ -34,7 +34,6 @@ pub(crate) use placement::{Scan, Verification};
 pub(crate) use replicas::{ReadPreference, Replicas};
 use server_profile::Defaults;
 pub(crate) use server_profile::has_mode;
-use write_gate::WriteGate;
 
 /// Collation ID of `utf8mb4`, used for the proxy's internal queries.
 const UTF8MB4: u8 = 45;
@@ -135,7 +134,8 @@ pub(crate) struct Cluster {
     /// Counter that is incremented on every change of the rules or the schema.
     pub(crate) schema_version: Arc<AtomicU64>,
     pub(crate) lease: Arc<Lease>,
-    pub(crate) write_gate: WriteGate,
+    /// The tables that must not be written, because their rule is being changed.
+    suspended: RwLock<Vec<String>>,
     health: Vec<Arc<Health>>,
     monitors: Mutex<JoinSet<()>>,
     is_retired: AtomicBool,

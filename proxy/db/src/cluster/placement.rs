@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use diwan_sharding::{PlacementCheck, Requirement};
+use diwan_sharding::{PlacementCheck, Requirement, write_yaml};
 
 use super::watch::SERVER_IDENTITY;
 use super::{Cluster, Database, StartError};
 use crate::backend::{BackendError, is_on};
+use crate::config::export_database;
 use crate::{ChangeError, Settings, StartOptions, TransactionKind};
 
 const NO_SUCH_TABLE: u16 = 1146;
@@ -46,6 +47,7 @@ impl<'a> Verification<'a> {
                 continue;
             };
             let successors = verification.successors(before, after).await?;
+            verification.check_shards(before, after)?;
             for check in after.planner.placement_checks(&before.planner, &successors) {
                 verification.checks.push((check, before, after));
             }
@@ -89,6 +91,51 @@ impl<'a> Verification<'a> {
                     "cannot connect to {}: {error}",
                     source.name
                 )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Rejects the changes whose effect on a shard is unknown or certainly wrong.
+    fn check_shards(&self, before: &Database, after: &Database) -> Result<(), ChangeError> {
+        let [old_rules, new_rules] =
+            [(self.old, before), (self.new, after)].map(|(cluster, database)| {
+                export_database(&cluster.settings.files, &database.name)
+                    .get("rules")
+                    .map(write_yaml)
+            });
+        let is_unread = |name: &str| before.tables_of(name).or(after.tables_of(name)).is_none();
+        for (name, _) in before.shards() {
+            if is_unread(name) && (old_rules != new_rules || after.primary(name).is_err()) {
+                return Err(ChangeError::Unverified(format!(
+                    "the tables of {name} are unknown, because it is unreachable"
+                )));
+            }
+        }
+
+        let sources = &self.new.settings.sources;
+        for (name, primary) in after.shards() {
+            let Ok(old_primary) = before.primary(name) else {
+                let twin = after.shards().find(|(other, index)| {
+                    *other != name && sources[*index].has_location_of(&sources[primary])
+                });
+                if let Some((twin, _)) = twin {
+                    return Err(ChangeError::Invalid(format!(
+                        "{name} and {twin} are the same database"
+                    )));
+                }
+                continue;
+            };
+
+            let has_moved =
+                !self.old.settings.sources[old_primary].has_location_of(&sources[primary]);
+            let [old_tables, new_tables] =
+                [before, after].map(|database| database.tables_of(name).unwrap_or_default());
+            if has_moved && let Some(table) = old_tables.difference(&new_tables).next() {
+                return Err(ChangeError::Misplaced {
+                    table: String::from_utf8_lossy(table).into_owned(),
+                    cause: format!("the new primary of {name} does not have this table"),
+                });
             }
         }
         Ok(())
@@ -150,6 +197,7 @@ impl<'a> Verification<'a> {
         let mut tables: Vec<String> = self
             .checks
             .iter()
+            .filter(|(check, ..)| check.conflicts_with_writes)
             .map(|(check, ..)| check.table.clone())
             .collect();
         tables.dedup();

@@ -60,6 +60,17 @@ impl Database {
             .count()
     }
 
+    /// Returns the names of a shard's tables, or `None` if its schema has never been read.
+    pub(super) fn tables_of(&self, shard: &str) -> Option<BTreeSet<Vec<u8>>> {
+        let schemas = self.schemas();
+        let columns = schemas.shards.get(shard)?.results[0].iter();
+        Some(
+            columns
+                .filter_map(|column| column.first()?.clone())
+                .collect(),
+        )
+    }
+
     /// Copies the schemas of an earlier configuration, for the shards that cannot be read now.
     pub(super) fn inherit_schemas(&self, former: &Self) {
         let mut schemas = self.schemas();
@@ -88,6 +99,11 @@ impl Database {
             }
         }
 
+        schema.unread = self
+            .shards()
+            .map(|(name, _)| name)
+            .find(|name| !schemas.shards.contains_key(*name))
+            .cloned();
         schema.set_unavailable(schemas.unavailable.clone());
         self.planner.set_schema(schema);
     }

@@ -150,7 +150,7 @@ impl Cluster {
             dialect,
             greeting,
             defaults,
-            write_gate: Default::default(),
+            suspended: Default::default(),
             health,
             monitors: Default::default(),
             is_retired: false.into(),

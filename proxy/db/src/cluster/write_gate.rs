@@ -1,21 +1,15 @@
 //! The suspension of writes to tables whose rows are being verified against new rules.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use diwan_mysql::ServerError;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
+
+use super::Cluster;
+use crate::session::{SHOWN_BYTES, Visible};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// The names of the suspended tables. Each write in progress holds the list that has admitted it.
-#[derive(Default)]
-pub(crate) struct WriteGate(Mutex<Arc<Vec<String>>>);
-
-/// Proof that a write has been admitted, which is kept until the statement has finished.
-pub(crate) struct WritePermit {
-    _tables: Arc<Vec<String>>,
-}
 
 /// Returns whether `name` occurs in a statement as a whole word.
 fn mentions(sql: &[u8], name: &str) -> bool {
@@ -29,54 +23,79 @@ fn mentions(sql: &[u8], name: &str) -> bool {
         })
 }
 
-impl WriteGate {
-    pub(crate) fn admit(&self, sql: &[u8]) -> Result<WritePermit, ServerError> {
+/// Returns whether a session has been running a possible write to one of `tables` since `time`.
+fn may_be_writing(session: &Visible, tables: &[String], time: Instant) -> bool {
+    let activity = session.activity();
+    let Some(sql) = activity
+        .statement
+        .as_ref()
+        .filter(|_| activity.since <= time)
+    else {
+        return false;
+    };
+
+    let is_query = sql
+        .trim_ascii_start()
+        .get(..6)
+        .is_some_and(|verb| verb.eq_ignore_ascii_case(b"SELECT"));
+    let is_truncated = sql.len() == SHOWN_BYTES;
+    !is_query
+        && tables
+            .iter()
+            .any(|table| is_truncated || mentions(sql, table))
+}
+
+impl Cluster {
+    /// Fails if a write uses a suspended table.
+    pub(crate) fn admit_write(&self, sql: &[u8]) -> Result<(), ServerError> {
         let tables = self
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+            .suspended
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
         if let Some(table) = tables.iter().find(|table| mentions(sql, table)) {
             let text = format!("the rule of {table} is being changed; try the statement again");
             return Err(ServerError::new(1205, b"HY000", text));
         }
-        Ok(WritePermit { _tables: tables })
+        Ok(())
     }
 
-    /// Replaces the suspended tables. If there are any, waits for the writes in progress.
-    pub(crate) async fn suspend(&self, tables: &[String]) {
-        let former = {
-            let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            if **current == tables {
-                return;
-            }
-            std::mem::replace(&mut *current, Arc::new(tables.to_vec()))
-        };
+    /// Replaces the suspended tables, and waits for the writes to them that are in progress.
+    pub(crate) async fn suspend_writes(&self, tables: &[String]) {
+        *self
+            .suspended
+            .write()
+            .unwrap_or_else(PoisonError::into_inner) = tables.to_vec();
 
-        while !tables.is_empty() && Arc::strong_count(&former) > 1 {
-            sleep(POLL_INTERVAL).await;
+        let now = Instant::now();
+        for session in self.sessions.all() {
+            while may_be_writing(&session, tables, now)
+                && self.sessions.get(session.id.into()).is_some()
+            {
+                sleep(POLL_INTERVAL).await;
+            }
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt as _;
-
     use super::*;
+    use crate::session::Registry;
 
-    #[tokio::test(start_paused = true)]
-    async fn a_suspension_waits_for_earlier_writes_and_rejects_only_its_tables() {
-        let gate = WriteGate::default();
-        let tables = ["item".to_owned()];
-        let earlier = gate.admit(b"INSERT INTO item VALUES (1)").unwrap();
-
-        let mut suspension = std::pin::pin!(gate.suspend(&tables));
-        assert!((&mut suspension).now_or_never().is_none());
-        assert!(gate.admit(b"DELETE FROM `Item`").is_err());
-        assert!(gate.admit(b"DELETE FROM order_item").is_ok());
-
-        drop(earlier);
-        suspension.await;
+    #[test]
+    fn only_writes_to_a_suspended_table_are_awaited() {
+        let session = Registry::default().add(1, "ann", ([127, 0, 0, 1], 1).into());
+        for (sql, expected) in [
+            ("DELETE FROM `Item`", true),
+            ("DELETE FROM order_item", false),
+            ("select * from item", false),
+        ] {
+            session.begin(Some(sql.as_bytes()));
+            assert_eq!(
+                may_be_writing(&session, &["item".into()], Instant::now()),
+                expected,
+                "{sql}"
+            );
+        }
     }
 }

@@ -19,13 +19,26 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Live {
-    /// Applies the operator's files on all proxies.
+    /// Applies the operator's files on all proxies. Files that this proxy has already loaded replace
+    /// nothing, because another proxy may have published newer ones.
     pub(crate) async fn reload(&self, files: Vec<ConfigFile>) -> Result<(), StartError> {
-        self.change(|stored| {
-            stored.load(files);
+        let mut loaded = self.loaded_files.lock().await;
+        let edit = |stored: &mut Stored| {
+            if *loaded != files || !stored.includes(&files) {
+                stored.load(files.clone());
+            } else if !stored.is_based_on(&files) {
+                tracing::warn!(
+                    "keeping the shared configuration, which is newer than the unchanged files"
+                );
+            }
             Ok(())
-        })
-        .await
+        };
+
+        let outcome = self.change(edit).await;
+        if self.applied.lock().await.stored.is_based_on(&files) {
+            *loaded = files;
+        }
+        outcome
     }
 
     /// Applies a DistSQL statement on all proxies.
@@ -104,6 +117,9 @@ impl Live {
         // A proxy that starts with new files has never run the former configuration.
         let old = Cluster::new(former.settings()?, &self.options, Some(&current)).await?;
         let verification = Verification::plan(&old, &new).await?;
+        // Most wrong changes fail here, before any write is suspended.
+        verification.run(Scan::Plain).await?;
+
         let tables = &verification.tables();
         if tables.is_empty() {
             return self
@@ -113,9 +129,6 @@ impl Live {
                 })
                 .await;
         }
-
-        // Most wrong changes fail here, before any write is suspended.
-        verification.run(Scan::Plain).await?;
 
         let proxy_id = self.proxy_id();
         base.suspended_by = Some(proxy_id.to_owned());

@@ -31,6 +31,11 @@ pub enum ChangeError {
     /// A proxy cannot apply DDL yet.
     #[error("cannot read the schema of all data sources")]
     Schema,
+    /// The files of a starting proxy lack a database of the shared configuration.
+    #[error(
+        "the proxies of this log store serve the database {0}, which these files lack: use another log store, or remove it with a reload of a running proxy"
+    )]
+    MissingDatabase(String),
     /// Another proxy was faster.
     #[error("another proxy is changing the configuration; try again")]
     Concurrent,

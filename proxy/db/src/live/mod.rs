@@ -27,6 +27,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::Cluster;
+use crate::config::ConfigFile;
 use crate::{Settings, SharedLogs, StartError, StartOptions};
 pub use error::ChangeError;
 pub(crate) use lease::{EXPIRED, LEASE, Lease, presence_lock};
@@ -49,6 +50,8 @@ pub(crate) struct Live {
     options: StartOptions,
     lease: Arc<Lease>,
     applied: Mutex<Applied>,
+    /// The version of its own files that this proxy has loaded last.
+    loaded_files: Mutex<Vec<ConfigFile>>,
     /// Lock that is held while this proxy changes the configuration.
     changing: Mutex<()>,
     /// Wakes the task that follows the shared configuration.
@@ -87,6 +90,24 @@ async fn read_stored(options: &StartOptions) -> Result<Applied, ChangeError> {
     })
 }
 
+/// Fails if a starting proxy lacks a shared database, and so probably belongs to another deployment.
+fn require_databases(shared: &Stored, own: &Settings) -> Result<(), ChangeError> {
+    for database in shared
+        .settings()
+        .iter()
+        .flat_map(|settings| &settings.databases)
+    {
+        if !own
+            .databases
+            .iter()
+            .any(|own| own.name.eq_ignore_ascii_case(&database.name))
+        {
+            return Err(ChangeError::MissingDatabase(database.name.clone()));
+        }
+    }
+    Ok(())
+}
+
 impl Live {
     /// Starts with the stored configuration, unless the files of `settings` are newer.
     pub(crate) async fn start(
@@ -98,16 +119,19 @@ impl Live {
         if applied.stored.includes(&files) && applied.stored.files != files {
             tracing::warn!("using the stored configuration, which is newer than the files");
             settings = applied.stored.settings()?;
+        } else if options.logs.is_some() && settings.verifies_changes {
+            require_databases(&applied.stored, &settings)?;
         }
 
         let cluster = Cluster::new(settings, options, None).await?;
         cluster.activate(None).await;
-        cluster.write_gate.suspend(&applied.version.suspended).await;
+        cluster.suspend_writes(&applied.version.suspended).await;
         let live = Arc::new(Self {
             lease: cluster.lease.clone(),
             cluster: RwLock::new(cluster),
             options: options.clone(),
             applied: Mutex::new(applied),
+            loaded_files: Mutex::new(files.clone()),
             changing: Mutex::default(),
             published: Arc::default(),
             tasks: Mutex::default(),
@@ -170,14 +194,14 @@ impl Live {
                 let successor =
                     Cluster::new(stored.settings()?, &self.options, Some(&current)).await?;
                 successor.activate(Some(&current)).await;
-                successor.write_gate.suspend(&version.suspended).await;
+                successor.suspend_writes(&version.suspended).await;
 
                 *self.cluster.write().unwrap_or_else(PoisonError::into_inner) = successor.clone();
                 current.retire(&successor);
                 tracing::info!(epoch = version.epoch, "applied a new configuration");
             }
             _ => {
-                current.write_gate.suspend(&version.suspended).await;
+                current.suspend_writes(&version.suspended).await;
                 // A shared version may include the DDL of another proxy.
                 if self.options.logs.is_some()
                     && !current.read_schemas(&current.primaries(), 0).await

@@ -20,6 +20,8 @@ impl Session {
             return Err(ServerError::new(1227, b"42000", text).into());
         }
         self.forget_notes();
+        // The text can contain a password, and a suspension of its tables must not wait for it.
+        self.visible.begin(Some(b"DistSQL"));
 
         let live = self.live.clone();
         match statement {

@@ -21,10 +21,12 @@ mod definitions;
 mod distsql;
 mod error;
 mod federation;
+mod idle;
 mod keys;
 mod literals;
 mod locks;
 mod merge;
+mod new_shards;
 mod parameters;
 mod prepared;
 mod privileges;
@@ -44,7 +46,7 @@ mod write;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -52,7 +54,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use diwan_mysql::{Capabilities, Login, ServerError, Status};
 use diwan_sharding::Context;
-use tokio::time::{Sleep, sleep, sleep_until};
+use tokio::time::{sleep, sleep_until};
 
 use crate::User;
 use crate::backend::{Backend, BackendError, Kind, Variables};
@@ -64,7 +66,7 @@ use crate::xa::Branch;
 use client::Client;
 pub(crate) use comments::Dialect;
 pub(crate) use error::CommandError;
-pub(crate) use registry::{Registry, Visible};
+pub(crate) use registry::{Registry, SHOWN_BYTES, Visible};
 use transaction::Transaction;
 
 /// Default idle timeout of a session, equal to MariaDB's default `wait_timeout`.
@@ -211,17 +213,6 @@ impl Session {
         };
         Box::pin(self.leave()).await;
         outcome
-    }
-
-    /// Reads a command. Returns `None` if the timer expires or the session is asked to close.
-    async fn next_input(&mut self, timer: Pin<&mut Sleep>) -> Option<std::io::Result<Bytes>> {
-        tokio::select! {
-            // Serve a command that has already arrived, even during shutdown.
-            biased;
-            input = self.client.packets.read() => Some(input),
-            () = self.visible.ended.notified() => None,
-            () = timer => None,
-        }
     }
 
     /// Serves commands for one [`BUSY_PERIOD`]. They share their buffers and one timer, because

@@ -6,6 +6,7 @@ use diwan_mysql::ServerError;
 
 use super::{CommandError, Session};
 use crate::backend::{BackendError, INTERRUPTED};
+use crate::cluster::Database;
 
 impl Session {
     /// Fails if the session has lost its user, its default database or state on a server.
@@ -57,6 +58,19 @@ impl Session {
             .map(|database| cluster.open_database(user, database.name.as_bytes()))
             .transpose()?;
 
+        // The transaction's view of the rows may predate the values of the new columns.
+        let has_other_encryption = |new: &Arc<Database>| {
+            let old = self.cluster.find_database(new.name.as_bytes());
+            old.is_some_and(|old| !new.planner.has_encryption_of(&old.planner))
+        };
+        if self.is_in_transaction() && cluster.databases_of(user).any(has_other_encryption) {
+            return Err(ServerError::new(
+                1412,
+                b"HY000",
+                "The !ENCRYPT rule has changed, please retry transaction",
+            ));
+        }
+
         self.user = user.clone();
         self.cluster = Arc::clone(&cluster);
         self.select(selected);
@@ -67,6 +81,8 @@ impl Session {
     pub(super) async fn publish_schema(&mut self, sources: &[usize]) {
         self.live.cluster().read_schemas(sources, self.core).await;
 
+        // The announcement waits for a suspension of writes, which must not wait for this statement.
+        self.visible.begin(Some(b"REFRESH TABLE METADATA"));
         let live = self.live.clone();
         let announced = self
             .live

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// Maximum length of the statement text shown to other sessions, in bytes.
-const SHOWN_BYTES: usize = 1024;
+pub(crate) const SHOWN_BYTES: usize = 1024;
 
 /// The current activity of a session.
 #[derive(Debug)]

@@ -9,6 +9,7 @@ use diwan_random::random;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::databases::contains_name;
 use super::transaction::Scope;
 use super::{CommandError, Session};
 use crate::backend::BackendError;
@@ -19,6 +20,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout of the attempt to pause commits, for a server that has stopped responding.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY_MS_MAX: u64 = 100;
+const REPEATABLE_READ: &[u8] = b"ISOLATION LEVEL REPEATABLE READ";
 
 impl Session {
     /// Starts a transaction in which no two-phase commit is partly visible.
@@ -96,6 +98,9 @@ impl Session {
             );
         }
 
+        if pause.is_some() {
+            self.require_repeatable_reads();
+        }
         self.begin(is_read_only, true);
         self.acquire_all(&sources).await?;
         self.set_scope(Scope::Snapshot);
@@ -113,6 +118,32 @@ impl Session {
             cluster.counters.snapshots.fetch_add(1, Relaxed);
         }
         Ok(())
+    }
+
+    /// Raises the next transaction's isolation level, because the lower ones keep no snapshot.
+    fn require_repeatable_reads(&mut self) {
+        let characteristics = self.next_characteristics.as_deref().unwrap_or_default();
+        let level = ["transaction_isolation", "tx_isolation"]
+            .iter()
+            .find_map(|name| self.variables.system(name));
+        let level = if contains_name(characteristics, "ISOLATION") {
+            characteristics
+        } else {
+            level.unwrap_or_default()
+        };
+        if contains_name(level, "SERIALIZABLE") {
+            return;
+        }
+
+        let others = characteristics
+            .split(|byte| *byte == b',')
+            .filter(|part| !part.is_empty() && !contains_name(part, "ISOLATION"));
+        self.next_characteristics = Some(
+            others
+                .chain([REPEATABLE_READ])
+                .collect::<Vec<_>>()
+                .join(&b','),
+        );
     }
 
     async fn acquire_all(&mut self, sources: &[usize]) -> Result<(), BackendError> {
@@ -134,7 +165,7 @@ impl Session {
             return false;
         }
 
-        self.next_characteristics = Some(b"ISOLATION LEVEL REPEATABLE READ".to_vec());
+        self.next_characteristics = Some(REPEATABLE_READ.to_vec());
         self.begin(true, false);
         self.set_scope(Scope::Statement);
         true

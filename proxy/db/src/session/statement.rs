@@ -265,9 +265,9 @@ impl Session {
         let Action::Run { parts, .. } = &plan.action else {
             return Ok((Ending::Ok, Done::default()));
         };
-        let _permit = (plan.access == Access::Write)
-            .then(|| self.cluster.write_gate.admit(sql))
-            .transpose()?;
+        if plan.access == Access::Write {
+            self.cluster.admit_write(sql)?;
+        }
         if plan.access != Access::Read {
             self.wait_for_primaries(parts).await?;
         }
@@ -416,16 +416,18 @@ impl Session {
                 Ending::Ok,
                 Box::pin(self.lock_tables(parts, sources)).await?,
             ),
-            Merge::Definitions { tables, is_sharded } => (
-                Ending::Ok,
-                Box::pin(self.run_definitions(
+            Merge::Definitions { tables, is_sharded } => {
+                let new_shards = Box::pin(self.find_new_shards(sql, sources, tables)).await?;
+                let done = Box::pin(self.run_definitions(
                     (parts, sources),
                     (tables, *is_sharded),
                     sql,
                     parameters,
                 ))
-                .await?,
-            ),
+                .await?;
+                Box::pin(self.verify_new_shards(new_shards)).await?;
+                (Ending::Ok, done)
+            }
             merge => Box::pin(self.run_all(parts, sources, merge, parameters)).await?,
         };
         if plan.access == Access::Write {

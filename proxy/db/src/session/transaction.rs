@@ -26,6 +26,8 @@ pub(super) enum Scope {
     Snapshot,
     /// The common snapshot of the queries of one read. The client is not in a transaction.
     Statement,
+    /// A transaction that was rolled back between two commands, because a connection had failed.
+    Lost,
 }
 
 pub(crate) struct Transaction {
@@ -159,10 +161,9 @@ impl Session {
         if held.branch.is_some() {
             return Ok(());
         }
-        if transaction.members.contains(&held.backend.source) {
+        if transaction.scope == Scope::Lost || transaction.members.contains(&held.backend.source) {
             let name = held.backend.name.clone();
-            let why =
-                "the connection was lost, together with the transaction's changes on it".into();
+            let why = "a connection of the transaction was lost, together with its changes".into();
             return Err(BackendError::Lost { name, why });
         }
         if transaction.scope == Scope::Snapshot {
@@ -262,6 +263,11 @@ impl Session {
         let Some(transaction) = &self.transaction else {
             return Outcome::Committed;
         };
+        if transaction.scope == Scope::Lost {
+            self.roll_back().await;
+            let text = "rolled back: a connection of the transaction was lost";
+            return Outcome::RolledBack(ServerError::new(1180, b"40001", text));
+        }
         let is_there = |source| self.members().any(|member| member == source);
         if let Some(lost) = transaction.members.iter().find(|it| !is_there(**it)) {
             let name = &self.cluster.settings.sources[*lost].name;

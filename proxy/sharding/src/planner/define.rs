@@ -47,7 +47,8 @@ impl Request<'_> {
                 .collect(),
             TableLocation::Broadcast => (0..self.rules.sources.len()).collect(),
             TableLocation::Single(source) => vec![source],
-            TableLocation::Several | TableLocation::Unknown => vec![self.rules.default_source],
+            TableLocation::Several => vec![self.rules.default_source],
+            TableLocation::Unknown => vec![self.unknown_table_source()],
         }
     }
 

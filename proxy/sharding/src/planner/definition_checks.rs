@@ -5,7 +5,7 @@ use crate::lexer::Kind;
 use crate::names::TableLocation;
 use crate::rewrite::{Written, identifier};
 use crate::rules::ShardedTable;
-use crate::schema::{Class, Column, RANDOM_FUNCTIONS};
+use crate::schema::{Class, Column, RANDOM_FUNCTIONS, integer_range, type_length};
 use crate::syntax::{At, Clause, Definition, ForeignKey, Span, TableName, Verb};
 use crate::{Guard, Rejection};
 
@@ -15,29 +15,6 @@ const ALL_ROWS: &str = "TRUE";
 struct Hazard {
     condition: String,
     reason: String,
-}
-
-/// Returns the smallest and the largest value of an integer type.
-fn integer_range(sql_type: &str) -> Option<(i128, i128)> {
-    let bits = match sql_type.split(['(', ' ']).next()? {
-        "tinyint" => 8,
-        "smallint" => 16,
-        "mediumint" => 24,
-        "int" | "integer" => 32,
-        "bigint" => 64,
-        _ => return None,
-    };
-
-    Some(if sql_type.contains("unsigned") {
-        (0, (1 << bits) - 1)
-    } else {
-        (-(1 << (bits - 1)), (1 << (bits - 1)) - 1)
-    })
-}
-
-/// Returns the first number of a type such as `varchar(20)` or `decimal(10,2)`.
-fn type_length(sql_type: &str) -> Option<u32> {
-    sql_type.split(['(', ',', ')']).nth(1)?.parse().ok()
 }
 
 /// Returns the condition for the rows whose shard may change if a shard key gets another type.

@@ -50,6 +50,13 @@ impl Request<'_> {
             return Ok(plan);
         }
 
+        if self.effects.takes_lock && self.has_reserved_name() {
+            return Err(Rejection::unsupported(
+                "lock names that start with 'diwan.' are reserved",
+                "Use another name",
+            ));
+        }
+
         let lock_source = &self.rules.sources[self.rules.default_source];
         if self.effects.uses_named_lock && (parts.len() > 1 || parts[0].source != *lock_source) {
             return Err(Rejection::unsupported(
@@ -67,6 +74,19 @@ impl Request<'_> {
             self.require_functions(&part.source)?;
         }
         Ok(plan)
+    }
+
+    /// Returns whether a string of the statement names a lock with which proxies coordinate.
+    fn has_reserved_name(&self) -> bool {
+        let is_reserved = |text: &[u8]| text.to_ascii_lowercase().starts_with(b"diwan.");
+        let mut strings = (0..self.lexed.tokens.len())
+            .filter(|token| self.lexed.kind(*token) == Some(crate::lexer::Kind::Text));
+
+        strings.any(|token| is_reserved(&self.lexed.string(token, self.context)))
+            || self
+                .parameters
+                .iter()
+                .any(|value| matches!(value, crate::Value::Text(text) if is_reserved(text)))
     }
 
     /// Verifies that a data source has all stored functions of the statement.

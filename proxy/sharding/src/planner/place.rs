@@ -105,6 +105,17 @@ impl<'a> Request<'a> {
             .unwrap_or(preferred)
     }
 
+    /// Returns the data source for a table that does not exist yet, or for a server's system table.
+    /// The table may also exist in a data source whose schema is missing, which then has priority.
+    pub(super) fn unknown_table_source(&self) -> usize {
+        let unread = self
+            .schema
+            .unread
+            .as_ref()
+            .and_then(|name| self.rules.source(name));
+        unread.unwrap_or(self.rules.default_source)
+    }
+
     /// Returns the data source that holds all single tables, or `None` if the statement has none.
     fn home(&self, names: &Names<'_, '_>) -> Result<Option<usize>, Rejection> {
         let mut home: Option<(usize, &str)> = None;
@@ -114,9 +125,7 @@ impl<'a> Request<'a> {
             };
             let source = match place {
                 TableLocation::Single(source) => *source,
-                // Tables that do not exist yet, and the server's system tables, use the default
-                // source.
-                TableLocation::Unknown => self.rules.default_source,
+                TableLocation::Unknown => self.unknown_table_source(),
                 TableLocation::Several => {
                     return Err(Rejection::unsupported(
                         format!("{} is in several data sources", member.name),

@@ -1,71 +1,107 @@
-//! The stored values that a change of `!ENCRYPT` would make unreadable.
+//! The stored values that must agree before a change of `!ENCRYPT` makes queries use other ones.
 
-use super::rules::{ColumnRule, Protection, is_same_name};
-use crate::placement::quoted;
+use std::collections::BTreeSet;
+
+use super::rules::{ColumnRule, Protection, StoredColumn, is_same_name};
+use crate::rewrite::identifier;
 use crate::schema::Table;
 
+/// A stored column that queries start to use, and the one that has had the current values so far.
+#[derive(Clone, Debug)]
+pub(crate) struct Handover {
+    origin: StoredColumn,
+    target: StoredColumn,
+}
+
 impl Protection {
-    /// Returns an SQL condition for the rows of a table that `former` could read and find, and these
-    /// rules could not. Returns `None` if there cannot be any.
-    pub(crate) fn unreadable_rows(
-        &self,
-        former: &Self,
-        name: &str,
-        definition: &Table,
-    ) -> Option<String> {
-        let former = former.table(name.as_bytes());
-        let columns = self.table(name.as_bytes())?.columns.iter();
-        let conditions: Vec<String> = columns
-            .flat_map(|new| {
-                unreadable_values(
-                    new,
-                    former.and_then(|table| Some(&**table.column(&new.name)?)),
-                    definition,
-                )
-            })
+    fn column_rule(&self, table: &str, column: &str) -> Option<&ColumnRule> {
+        Some(self.table(table.as_bytes())?.column(column)?)
+    }
+
+    /// Returns the handovers in one table if these rules replace `former`.
+    pub(crate) fn handovers(&self, former: &Self, table: &str) -> Vec<Handover> {
+        let rules = [self, former]
+            .into_iter()
+            .filter_map(|rules| rules.table(table.as_bytes()));
+        let names: BTreeSet<&String> = rules
+            .flat_map(|rule| &rule.columns)
+            .map(|column| &column.name)
             .collect();
 
-        (!conditions.is_empty()).then(|| conditions.join(" OR "))
+        let mut handovers = Vec::new();
+        for name in names {
+            let clear = StoredColumn {
+                name: name.clone(),
+                encryptor: None,
+            };
+            let [old, mut new] = [former, self].map(|rules| {
+                let rule = rules.column_rule(table, name);
+                let used = [
+                    rule.and_then(ColumnRule::read_column),
+                    rule.and_then(ColumnRule::search_column),
+                ];
+                used.map(|column| column.unwrap_or(&clear)).to_vec()
+            });
+
+            new.dedup();
+            new.retain(|target| !old.contains(target));
+            handovers.extend(new.into_iter().map(|target| Handover {
+                origin: old[0].clone(),
+                target: target.clone(),
+            }));
+        }
+        handovers
+    }
+
+    /// Returns whether queries use the same stored values as under `former`.
+    pub(crate) fn reads_like(&self, former: &Self) -> bool {
+        let mut tables = self.tables.keys().chain(former.tables.keys());
+        tables.all(|table| self.handovers(former, table).is_empty())
     }
 }
 
-fn unreadable_values(
-    new: &ColumnRule,
-    old: Option<&ColumnRule>,
-    definition: &Table,
-) -> Vec<String> {
-    let exists = |name: &str| {
-        definition
-            .columns
-            .iter()
-            .any(|column| is_same_name(&column.name, name))
-    };
-    let mut conditions = Vec::new();
-
-    for before in old.iter().flat_map(|old| old.stored_columns()) {
-        let has_other_key = new.stored_columns().any(|after| {
-            is_same_name(&after.name, &before.name) && after.encryptor != before.encryptor
-        });
-        if has_other_key && exists(&before.name) {
-            conditions.push(format!("{} <> ''", quoted(&before.name)));
-        }
+impl Handover {
+    /// Returns the select list for [`Self::violation`], or `None` if no value is at risk.
+    pub(crate) fn select_list(&self, definition: &Table) -> Option<String> {
+        let stored =
+            |column: &StoredColumn| Some(identifier(&definition.column(&column.name)?.name));
+        let target = match stored(&self.target) {
+            // Without the rule, a query for the logical column fails.
+            None if self.target.encryptor.is_none() => return None,
+            target => target.unwrap_or_else(|| "NULL".to_owned()),
+        };
+        Some(format!("{}, {target}", stored(&self.origin)?))
     }
 
-    // A column that queries start to use must have been filled.
-    let origin = old
-        .and_then(ColumnRule::read_column)
-        .map_or(&new.name, |column| &column.name);
-    for after in new.read_column().into_iter().chain(new.search_column()) {
-        let was_used = is_same_name(&after.name, origin)
-            || old.and_then(ColumnRule::search_column) == Some(after);
-        if !was_used && exists(origin) && exists(&after.name) {
-            conditions.push(format!(
-                "{} IS NOT NULL AND {} IS NULL",
-                quoted(origin),
-                quoted(&after.name)
-            ));
-        }
+    /// Describes the difference if the two columns of a row do not represent the same value.
+    pub(crate) fn violation(&self, row: &[Option<Vec<u8>>]) -> Option<String> {
+        let is_equal = match row {
+            [Some(origin), Some(target)] => self.are_equal(origin, target),
+            _ => row.iter().all(Option::is_none),
+        };
+        (!is_equal).then(|| {
+            format!(
+                "under the new !ENCRYPT rule, the column {} would not have the values that {} has now",
+                self.target.name, self.origin.name
+            )
+        })
     }
-    conditions.dedup();
-    conditions
+
+    fn are_equal(&self, origin: &[u8], target: &[u8]) -> bool {
+        // A new rule may describe a column that another program has encrypted.
+        let adopted = self
+            .target
+            .encryptor
+            .as_ref()
+            .filter(|_| is_same_name(&self.origin.name, &self.target.name));
+        let clear = match self.origin.encryptor.as_ref().or(adopted) {
+            Some(encryptor) => encryptor.decrypt(origin),
+            None => String::from_utf8(origin.to_vec()).ok(),
+        };
+
+        clear.is_some_and(|clear| match &self.target.encryptor {
+            Some(encryptor) => encryptor.encrypt(&clear).as_bytes() == target.trim_ascii(),
+            None => clear.as_bytes() == target,
+        })
+    }
 }

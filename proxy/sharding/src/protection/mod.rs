@@ -32,6 +32,7 @@ use crate::syntax::{At, Inspected, Inspection, Statement, TableName};
 use crate::{Context, Planner, Rejection, Value, Written};
 use analysis::Analysis;
 pub use backfill::Backfill;
+pub(crate) use changes::Handover;
 pub(crate) use read::read_rules;
 pub use results::{ResultRules, ValueError, ValueRule};
 pub(crate) use rules::Protection;

@@ -150,7 +150,16 @@ pub(super) fn check_definition(lexed: &Lexed<'_>, table: &TableRule) -> Result<(
         let is_dropped = lexed.follows(at, &["DROP"])
             || lexed.follows(at, &["COLUMN"]) && lexed.follows(at - 1, &["DROP"]);
         let stored: Vec<&str> = rule.stored_columns().map(|column| &*column.name).collect();
+        // A dump has that column until it is dropped, next to the cipher column.
+        let is_cipher = |token: At| {
+            stored
+                .first()
+                .is_some_and(|cipher| is_same_name(cipher, &lexed.name(token)))
+        };
+        let is_restored =
+            lexed.is(0, "CREATE") && lexed.is(1, "TABLE") && (0..lexed.tokens.len()).any(is_cipher);
         if !is_dropped
+            && !is_restored
             && !stored.is_empty()
             && !stored.iter().any(|stored| is_same_name(stored, &name))
         {

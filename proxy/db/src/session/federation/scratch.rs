@@ -97,6 +97,20 @@ impl RowLiterals {
             Value::Integer(number) => out.extend_from_slice(number.to_string().as_bytes()),
             Value::Double(number) => out.extend_from_slice(format!("{number:e}").as_bytes()),
             Value::Text(digits) if column.kind == DECIMAL => out.extend(digits),
+            Value::Text(time)
+                if [Kind::DATETIME, Kind::TIMESTAMP, Kind::TIME].contains(&column.kind)
+                    && (1..=6).contains(&column.decimals) =>
+            {
+                // A literal has as many fractional digits as its column.
+                let time = String::from_utf8_lossy(&time);
+                let (seconds, fraction) = time.split_once('.').unwrap_or((&time, "000000"));
+                let digits = usize::from(column.decimals);
+                write_string(
+                    format!("{seconds}.{fraction:.digits$}").as_bytes(),
+                    false,
+                    out,
+                );
+            }
             Value::Text(text) => {
                 if column.kind == JSON
                     && let Some(expression) = json_expression(&text)
