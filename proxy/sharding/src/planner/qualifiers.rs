@@ -30,7 +30,12 @@ pub(crate) fn statement_tables<'s>(
             return Vec::from_iter(inspection.table.filter(|_| inspection.database.is_none()));
         }
         Statement::Define(definition) => {
-            return [&definition.tables[..], &definition.references].concat();
+            return [
+                &definition.tables[..],
+                &definition.references,
+                definition.template.as_slice(),
+            ]
+            .concat();
         }
         Statement::Insert(insert) => {
             names.source(&insert.target, block, false);
