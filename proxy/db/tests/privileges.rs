@@ -2,7 +2,7 @@
 
 use crate::support::{Client, Running, Server, alone, servers};
 
-fn restricted(text: String) -> String {
+pub fn restricted(text: String) -> String {
     text + "  privilege: {type: DATABASE_PERMITTED, props: {user-database-mappings: 'ann@%=bank'}}\n"
 }
 

@@ -3,7 +3,7 @@
 use diwan_mysql::{Execute, Kind, Parameter, write_counted};
 
 use crate::sessions::number;
-use crate::support::{Client, Running, Server, alone, is_mysql, servers};
+use crate::support::{Client, Running, Server, alone, configuration, is_mysql, servers, write};
 
 const RULES: &str = "- !ENCRYPT
   tables:
@@ -24,7 +24,7 @@ const RULES: &str = "- !ENCRYPT
 const CREATE_ITEM: &str =
     "CREATE TABLE item (id INT PRIMARY KEY, name_cipher VARCHAR(64), n INT, name_hash CHAR(32))";
 
-const WRITES: [&str; 8] = [
+const WRITES: [&str; 10] = [
     "INSERT INTO item VALUES (1, 'hello', 1), (2, 'Zoë 😀', 1), (3, NULL, 2), (4, 'hello', 2), (5, '', 3)",
     "INSERT INTO item (name, id) VALUES (42, 6), (-0.50, 7), ('it''s', 8), (DEFAULT, 9)",
     "INSERT INTO item SET id = 10, name = 'ten'",
@@ -33,6 +33,8 @@ const WRITES: [&str; 8] = [
     "UPDATE item SET item.name = 'new', n = 9 WHERE name = 'old'",
     "UPDATE item i SET name = name WHERE i.name IS NOT NULL",
     "DELETE FROM item WHERE name IN ('gone', 'absent')",
+    "UPDATE item SET name = 'last' WHERE name <> 'new' ORDER BY id DESC LIMIT 1",
+    "UPDATE item SET n = 5 WHERE name IN (SELECT name FROM (SELECT DISTINCT name FROM item WHERE id = 8) d)",
 ];
 
 const READS: [&str; 16] = [
@@ -300,4 +302,48 @@ fn a_backfill_encrypts_existing_rows_and_resumes() {
         client.text("SELECT id, edited FROM item WHERE name = 'é249'"),
         "747 NULL"
     );
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn new_rules_and_privileges_reach_prepared_statements() {
+    let name = "prepared_rules";
+    let running = Running::start(name);
+    let original = configuration(&servers().map(Server::address), name);
+    let reload = |text: String| {
+        let (settings, _) = diwan_db::load(&write(running.folder.path(), &text)).unwrap();
+        running
+            .runtime
+            .block_on(running.proxy.reload(settings))
+            .unwrap();
+    };
+
+    let mut ann = Client::connect(running.address, "ann", "ann", "bank").unwrap();
+    ann.ok("CREATE TABLE account (id INT, phone TEXT)");
+    ann.ok("INSERT INTO account VALUES (1, '12345678901')");
+    let [column, expression, foreign] = [
+        "SELECT phone FROM account WHERE id = ?",
+        "SELECT LOWER(phone) FROM account WHERE id = ?",
+        "SELECT 1 FROM mysql.user LIMIT ?",
+    ]
+    .map(|sql| ann.prepare(sql).unwrap().statement);
+    let mut execute = |statement| {
+        ann.execute(statement, &[number(1)])
+            .map(|result| result.payloads)
+            .map_err(|error| error.number)
+    };
+    // Repeated executions store their routes.
+    for statement in [column, expression, foreign].repeat(4) {
+        execute(statement).unwrap();
+    }
+
+    reload(crate::privileges::restricted(with_rules(original.clone())));
+    for _ in 0..4 {
+        assert_eq!(execute(column), Ok(vec![binary_row(&["123****8901"])]));
+        assert_eq!(execute(expression), Err(1235));
+        assert_eq!(execute(foreign), Err(1044));
+    }
+
+    reload(original);
+    assert_eq!(execute(column), Ok(vec![binary_row(&["12345678901"])]));
 }
