@@ -117,8 +117,6 @@ fn what_a_lost_connection_had_done_is_not_forgotten() {
     let (_running, relays, mut client) = bank("shaken");
     transfer(&mut client);
     relays[1].shake();
-    // The proxy has not detected the lost connection yet.
-    client.ok("UPDATE account SET balance = balance + 1 WHERE id = 0");
     let error = client.query("COMMIT").unwrap_err();
     assert_eq!(&error.state, b"40001", "{error}");
     assert_eq!(

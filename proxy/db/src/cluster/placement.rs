@@ -181,8 +181,8 @@ impl<'a> Verification<'a> {
     /// Returns whether the old primary is unreachable, read-only, empty, or the same database.
     async fn may_replace(&self, old_primary: usize, new_primary: usize) -> bool {
         let sql = format!(
-            "SELECT CONCAT_WS(' ', {SERVER_IDENTITY}, DATABASE()), @@read_only, COUNT(*) \
-             FROM information_schema.TABLES WHERE TABLE_SCHEMA = DATABASE()"
+            "SELECT CONCAT_WS(' ', {SERVER_IDENTITY}, DATABASE()), @@read_only, \
+             (SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_SCHEMA = DATABASE())"
         );
         let Ok([identity, read_only, tables]) = self.old.query_once(old_primary, &sql).await else {
             return true;
