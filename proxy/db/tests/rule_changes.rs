@@ -1,9 +1,10 @@
 //! Tests of reloads and DistSQL on one proxy, and of DDL that another proxy has run.
 
+use diwan_db::{Proxy, StartOptions};
 use diwan_testkit::eventually;
 
 use crate::sessions::number;
-use crate::support::{Client, Running, Server, alone, servers};
+use crate::support::{Client, Running, Server, alone, servers, write};
 
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS visit (id BIGINT PRIMARY KEY)";
 
@@ -186,4 +187,36 @@ fn a_proxy_without_a_shared_log_notices_foreign_ddl() {
     eventually("the new column order", || {
         route().unwrap().starts_with("ds_2")
     });
+}
+
+#[test]
+#[ignore = "needs a database server"]
+fn a_restart_keeps_distsql_and_verifies_changed_files() {
+    let (running, _) = with_visits("restarted");
+    let original =
+        std::fs::read_to_string(running.folder.path().join("database-bank.yaml")).unwrap();
+    let restart = |text: &str| {
+        // The running proxy has locked its own directory.
+        let data = tempfile::tempdir().unwrap();
+        let stored = running.folder.path().join("data/configuration.json");
+        std::fs::copy(stored, data.path().join("configuration.json")).unwrap();
+
+        let (settings, _) = diwan_db::load(&write(running.folder.path(), text)).unwrap();
+        let options = StartOptions {
+            data: Some(data.path().into()),
+            ..StartOptions::default()
+        };
+        running
+            .runtime
+            .block_on(Proxy::start(settings, &options))
+            .map(drop)
+    };
+
+    restart(&original).unwrap();
+    let error = restart(&original.replace("ann", "bob")).unwrap_err();
+    assert!(
+        error.to_string().contains("ds_0.visit_1 has rows"),
+        "{error}"
+    );
+    restart(&format!("{original}props: {{verify-rule-changes: false}}")).unwrap();
 }

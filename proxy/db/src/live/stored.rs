@@ -73,19 +73,21 @@ impl Stored {
         }
     }
 
-    /// Stores the configuration durably. There is no file while it equals the operator's files.
+    /// Stores the configuration durably, so that the next start can verify its files against it.
     pub(super) fn write(&self, directory: &Path) -> Result<(), ChangeError> {
+        // Without other proxies, older files at the next start are a deliberate change.
+        let stored = Self {
+            files: self.files.clone(),
+            origins: Vec::from_iter(self.origins.last().cloned()),
+        };
+
         let path = directory.join(FILE_NAME);
         let write = || {
-            if !self.is_based_on(&self.files) {
-                // Only the owner can read this file, which contains passwords.
-                let mut file = tempfile::NamedTempFile::new_in(directory)?;
-                file.write_all(&serde_json::to_vec(self)?)?;
-                file.as_file().sync_all()?;
-                file.persist(&path)?;
-            } else if path.exists() {
-                fs::remove_file(&path)?;
-            }
+            // Only the owner can read this file, which contains passwords.
+            let mut file = tempfile::NamedTempFile::new_in(directory)?;
+            file.write_all(&serde_json::to_vec(&stored)?)?;
+            file.as_file().sync_all()?;
+            file.persist(&path)?;
             File::open(directory)?.sync_all()
         };
         write().map_err(|error| ChangeError::File(path, error))
