@@ -51,7 +51,6 @@ pub(super) fn convert_frame(hessian: &[u8]) -> Result<Vec<u8>, Error> {
 #[cfg(test)]
 mod tests {
     use diwan_dubbo::read_result;
-    use diwan_hessian::Decoder;
 
     use super::*;
 
@@ -64,7 +63,7 @@ mod tests {
         let hessian = to_hessian(&with_plain_result_type(&body), Limits::default()).unwrap();
         let result = read_result(&hessian, Limits::default(), |_, _| ()).unwrap();
 
-        let mut decoder = Decoder::with(result.value, Some(Dialect::Final), Limits::default());
+        let mut decoder = Form::Fastjson2.decoder(result.value, Limits::default());
         assert_eq!(decoder.get::<i8>().unwrap(), 7);
     }
 }
