@@ -22,7 +22,7 @@ SNAPSHOT_INTERVAL_S = 0.15
 
 def paused_ms(admin: str) -> float:
     metrics = http_request(admin, "GET", "/metrics")[1]
-    return 1000 * float(re.findall(r"^diwan_db_snapshot_pause_seconds_total (\S+)", metrics, re.MULTILINE)[0])
+    return int(re.findall(r"^diwan_db_snapshot_pause_microseconds_total (\S+)", metrics, re.MULTILINE)[0]) / 1000
 
 
 def measure(bench: Bench, threads: int) -> None:

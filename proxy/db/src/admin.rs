@@ -165,10 +165,10 @@ async fn metrics(State(proxy): State<Proxy>) -> String {
         read_transactions(&proxy, &readings);
         let counters = &cluster.counters;
         readings.add(
-            "diwan_db_snapshot_pause_seconds_total",
+            "diwan_db_snapshot_pause_microseconds_total",
             "Time for which the consistent snapshots have paused two-phase commits",
             &[],
-            counters.pause_us.load(Relaxed) as f64 / 1e6,
+            counters.pause_us.load(Relaxed) as f64,
         );
 
         let unfinished: usize = cluster
