@@ -164,13 +164,6 @@ async fn metrics(State(proxy): State<Proxy>) -> String {
     if let Some(cluster) = proxy.cluster() {
         read_transactions(&proxy, &readings);
         let counters = &cluster.counters;
-        readings.add(
-            "diwan_db_snapshot_pause_microseconds_total",
-            "Time for which the consistent snapshots have paused two-phase commits",
-            &[],
-            counters.pause_us.load(Relaxed) as f64,
-        );
-
         let unfinished: usize = cluster
             .databases
             .iter()
@@ -208,6 +201,11 @@ async fn metrics(State(proxy): State<Proxy>) -> String {
                     "snapshots_total",
                     "Number of consistent snapshots of several data sources",
                     counters.snapshots.load(Relaxed),
+                ),
+                (
+                    "snapshot_pause_microseconds_total",
+                    "Time for which the consistent snapshots have paused two-phase commits",
+                    counters.pause_us.load(Relaxed),
                 ),
                 (
                     "unfinished_ddl",

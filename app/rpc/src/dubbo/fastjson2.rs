@@ -25,8 +25,8 @@ pub(super) fn hessian_body<'f>(
     }
 }
 
-/// Replaces the `byte` with which Java starts a result by an `int`. A converted `byte` is an object,
-/// which would also shift the class and reference numbers of the value after it.
+/// Replaces the `byte` with which Java starts a result by an `int`. A converted `byte` is an object.
+/// That object would also shift the class and reference numbers of the value after it.
 fn with_plain_result_type(body: &[u8]) -> Cow<'_, [u8]> {
     const BYTE_TAG: u8 = 0xbd;
 

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Number of prepared statements that every connection may keep. A server allows 16,382 by default,
-/// which is enough for a few hundred connections.
+/// Number of prepared statements that every connection may keep. A server allows 16,382 by default.
+/// That limit is enough for a few hundred connections.
 const STATEMENTS_MIN: usize = 40;
 /// Maximum number of prepared statements per connection. Each physical table needs its own.
 const STATEMENTS_MAX: usize = 256;

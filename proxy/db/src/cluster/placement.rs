@@ -238,7 +238,7 @@ impl<'a> Verification<'a> {
                 Ok(source) => (self.new, source),
                 Err(_) => (self.old, before.primary(&check.source)?),
             };
-            scan(cluster, source, &check.query, |row| {
+            scan_rows(cluster, source, &check.query, |row| {
                 violation = violation
                     .take()
                     .or_else(|| after.planner.placement_violation(check, &row));
@@ -250,7 +250,7 @@ impl<'a> Verification<'a> {
         let mut first = None;
         for (name, source) in after.shards().collect::<Vec<_>>() {
             let mut count = None;
-            scan(self.new, source, &check.query, |row| count = Some(row)).await?;
+            scan_rows(self.new, source, &check.query, |row| count = Some(row)).await?;
             let (first_name, first_count) = first.get_or_insert((name, count.clone()));
             if *first_count != count {
                 return Ok(Some(format!(
@@ -263,7 +263,7 @@ impl<'a> Verification<'a> {
 }
 
 /// Passes the rows of a query to `visit`. A table that does not exist has no rows.
-async fn scan(
+async fn scan_rows(
     cluster: &Cluster,
     source: usize,
     sql: &str,

@@ -110,7 +110,7 @@ impl Database {
 }
 
 /// Keeps the schema of a data source current while it is a primary, until the cluster is dropped.
-pub(super) async fn monitor(cluster: Weak<Cluster>, source: usize) {
+pub(super) async fn monitor_schema(cluster: Weak<Cluster>, source: usize) {
     let mut counters = Rows::new();
     let mut changed_at = Instant::now();
     loop {

@@ -202,11 +202,11 @@ impl Cluster {
     fn spawn_monitors(self: &Arc<Self>) {
         let mut monitors = self.monitors();
         for source in self.settings.active_sources() {
-            monitors.spawn(watch::monitor(Arc::downgrade(self), source));
-            monitors.spawn(schemas::monitor(Arc::downgrade(self), source));
+            monitors.spawn(watch::monitor_health(Arc::downgrade(self), source));
+            monitors.spawn(schemas::monitor_schema(Arc::downgrade(self), source));
         }
 
-        monitors.spawn(watch::tidy(Arc::downgrade(self)));
+        monitors.spawn(watch::remove_expired(Arc::downgrade(self)));
         if self.logs.is_some() {
             monitors.spawn(deadlocks::watch(Arc::downgrade(self)));
         }

@@ -35,7 +35,7 @@ pub(super) enum CheckError {
 }
 
 /// Checks a data source until the cluster is dropped.
-pub(super) async fn monitor(cluster: Weak<Cluster>, source: usize) {
+pub(super) async fn monitor_health(cluster: Weak<Cluster>, source: usize) {
     let mut connection = None;
     while let Some(cluster) = cluster.upgrade() {
         connection = cluster.check(source, connection).await;
@@ -48,7 +48,7 @@ pub(super) async fn monitor(cluster: Weak<Cluster>, source: usize) {
 }
 
 /// Removes idle connections and old decisions until the cluster is dropped.
-pub(super) async fn tidy(cluster: Weak<Cluster>) {
+pub(super) async fn remove_expired(cluster: Weak<Cluster>) {
     while let Some(cluster) = cluster.upgrade() {
         cluster.pool.tidy();
         cluster.scratch.tidy();

@@ -12,7 +12,7 @@ use crate::session::{SHOWN_BYTES, Visible};
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns whether `name` occurs in a statement as a whole word.
-fn mentions(sql: &[u8], name: &str) -> bool {
+fn contains_word(sql: &[u8], name: &str) -> bool {
     let is_in_word = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     sql.windows(name.len().max(1))
         .enumerate()
@@ -42,7 +42,7 @@ fn may_be_writing(session: &Visible, tables: &[String], time: Instant) -> bool {
     !is_query
         && tables
             .iter()
-            .any(|table| is_truncated || mentions(sql, table))
+            .any(|table| is_truncated || contains_word(sql, table))
 }
 
 impl Cluster {
@@ -52,7 +52,7 @@ impl Cluster {
             .suspended
             .read()
             .unwrap_or_else(PoisonError::into_inner);
-        if let Some(table) = tables.iter().find(|table| mentions(sql, table)) {
+        if let Some(table) = tables.iter().find(|table| contains_word(sql, table)) {
             let text = format!("the rule of {table} is being changed; try the statement again");
             return Err(ServerError::new(1205, b"HY000", text));
         }

@@ -1,4 +1,4 @@
-//! The supported statements of DistSQL, ShardingSphere's administration language. They are a second
+//! The supported statements of DistSQL, ShardingSphere's management language. They are a second
 //! syntax for the YAML configuration. Source:
 //! apache/shardingsphere:docs/document/content/user-manual/shardingsphere-proxy/distsql/syntax
 

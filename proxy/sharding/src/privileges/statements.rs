@@ -233,7 +233,7 @@ impl Confinement<'_> {
         Ok(())
     }
 
-    /// Denies the clauses and functions that reach a server's files or its administration.
+    /// Denies the clauses and functions that access a server's files or manage the server.
     fn check_server_access(&self, start: At) -> Result<(), Denial> {
         let lexed = self.lexed;
         let is_definition = lexed.is_any(start, &["CREATE", "ALTER"]);

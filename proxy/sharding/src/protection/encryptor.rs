@@ -21,7 +21,7 @@ pub(super) enum Encryptor {
     Md5 { salt: String },
 }
 
-/// Returns the lower-case hexadecimal MD5 digest of a text followed by a salt.
+/// Returns the lower-case hexadecimal MD5 digest of a string with a salt appended.
 pub(super) fn salted_md5(text: &str, salt: &str) -> String {
     format!("{:x}", md5::compute([text, salt].concat()))
 }

@@ -42,7 +42,7 @@ pub(super) struct Relation {
 /// The part of a query block that is being analysed.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Clause {
-    /// WHERE or ON, which can use an assisted column.
+    /// A `WHERE` or `ON` condition. It can use an assisted column.
     #[default]
     Filter,
     /// The select list or the assignments.
