@@ -3,6 +3,7 @@
 use super::Request;
 use super::effects::Effects;
 use crate::lexer::Lexed;
+use crate::privileges::is_reserved_lock_name;
 use crate::schema::FunctionEffect;
 use crate::{Access, Action, Command, Merge, Plan, Rejection, Target};
 
@@ -78,15 +79,13 @@ impl Request<'_> {
 
     /// Returns whether a string of the statement names a lock with which proxies coordinate.
     fn has_reserved_name(&self) -> bool {
-        let is_reserved = |text: &[u8]| text.to_ascii_lowercase().starts_with(b"diwan.");
         let mut strings = (0..self.lexed.tokens.len())
             .filter(|token| self.lexed.kind(*token) == Some(crate::lexer::Kind::Text));
 
-        strings.any(|token| is_reserved(&self.lexed.string(token, self.context)))
-            || self
-                .parameters
-                .iter()
-                .any(|value| matches!(value, crate::Value::Text(text) if is_reserved(text)))
+        strings.any(|token| is_reserved_lock_name(&self.lexed.string(token, self.context)))
+            || self.parameters.iter().any(
+                |value| matches!(value, crate::Value::Text(text) if is_reserved_lock_name(text)),
+            )
     }
 
     /// Verifies that a data source has all stored functions of the statement.

@@ -3,6 +3,7 @@
 //! All users share the accounts of the data sources, so the servers cannot enforce the restriction.
 //! The checks work on tokens, because statements that the parser does not cover also reach a server.
 
+mod locks;
 mod objects;
 mod statements;
 
@@ -14,6 +15,7 @@ use crate::names::{Names, TableLocation, place};
 use crate::planner::statement_tables;
 use crate::syntax::{At, Inspected, Statement};
 use crate::{Context, Planner, Rejection};
+pub(crate) use locks::is_reserved_lock_name;
 
 /// Views of `information_schema` and `performance_schema` that describe no database and no other
 /// session.
@@ -89,6 +91,7 @@ impl Planner {
 
         let start = confinement.check_operation()?;
         confinement.check_inspection()?;
+        confinement.check_lock_names(context)?;
         for tokens in [0..start, start..lexed.tokens.len()] {
             confinement.check_qualifiers(&objects::database_qualifiers(
                 &lexed,
