@@ -296,6 +296,19 @@ fn a_backfill_encrypts_existing_rows_and_resumes() {
     assert_eq!(client.ok(backfill).done.affected_rows, 2);
     assert_eq!(client.ok(backfill).done.affected_rows, 0);
 
+    client.ok("SET sql_mode = ''");
+    for change in [
+        "MODIFY name_cipher VARCHAR(8)",
+        "MODIFY COLUMN name_cipher INT",
+        "CHANGE name_cipher name_cipher CHAR",
+    ] {
+        assert_eq!(
+            client.error(&format!("ALTER TABLE item {change}")),
+            1235,
+            "{change}"
+        );
+    }
+
     let all = "SELECT id, name FROM item ORDER BY id";
     assert_eq!(client.text(all), stored.text(all));
     assert_eq!(

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::Rules;
 pub(crate) use functions::{FunctionEffect, LOCK_FUNCTIONS, StoredFunction};
-pub(crate) use limits::{integer_range, type_length};
+pub(crate) use limits::{declared_type, integer_range, type_length};
 
 /// Query for table metadata. Run it on every data source with the text protocol and pass the rows
 /// to [`Schema::add`], at startup and after each [`crate::Plan::changes_schema`].

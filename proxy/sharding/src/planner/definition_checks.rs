@@ -1,11 +1,10 @@
 //! Checks that DDL keeps the rules valid, every row in its shard, and broadcast copies equal.
 
 use super::Request;
-use crate::lexer::Kind;
 use crate::names::TableLocation;
 use crate::rewrite::{Written, identifier};
 use crate::rules::ShardedTable;
-use crate::schema::{Class, Column, RANDOM_FUNCTIONS, integer_range, type_length};
+use crate::schema::{Class, Column, RANDOM_FUNCTIONS, declared_type, integer_range, type_length};
 use crate::syntax::{At, Clause, Definition, ForeignKey, Span, TableName, Verb};
 use crate::{Guard, Rejection};
 
@@ -191,29 +190,13 @@ impl Request<'_> {
         }
 
         let condition = match old {
-            Some(old) => moved_rows(table, old, &self.column_type(attributes)),
+            Some(old) => moved_rows(table, old, &declared_type(lexed, attributes)),
             None => Some(ALL_ROWS.to_owned()),
         };
         Ok(condition.map(|condition| Hazard {
             condition,
             reason: format!("the new definition of the shard key {name} could assign stored rows to other shards"),
         }))
-    }
-
-    /// Returns the type of a column definition in the notation of `information_schema`.
-    fn column_type(&self, attributes: Span) -> String {
-        let lexed = self.lexed;
-        let mut sql_type = lexed.name(attributes.from).to_lowercase();
-        let mut at = attributes.from + 1;
-        while at < attributes.to && lexed.kind(at) != Some(Kind::Word) {
-            sql_type += &String::from_utf8_lossy(lexed.text(at));
-            at += 1;
-        }
-
-        if lexed.is_any(at, &["UNSIGNED", "ZEROFILL"]) {
-            sql_type += " unsigned";
-        }
-        sql_type
     }
 
     /// Examines the values that each server would give to a column in the stored rows.

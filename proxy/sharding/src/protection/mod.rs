@@ -11,6 +11,7 @@
 
 mod analysis;
 mod backfill;
+mod capacity;
 mod changes;
 mod encryptor;
 mod expressions;
@@ -98,6 +99,7 @@ impl Planner {
                     .filter_map(|name| self.rule_of_table(&lexed, *name))
                 {
                     unparsed::check_definition(&lexed, table)?;
+                    self.check_type_changes(&lexed, definition, table)?;
                 }
             }
             Ok(Statement::Inspect(inspection)) if unparsed::is_self_contained(&lexed) => {

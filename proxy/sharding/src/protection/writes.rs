@@ -5,10 +5,9 @@ use std::sync::Arc;
 use super::analysis::Analysis;
 use super::rules::{ColumnRule, StoredColumn, is_same_name};
 use super::scope::{Clause, Relation};
-use crate::names::place;
+use crate::Rejection;
 use crate::rewrite::{Bit, identifier};
 use crate::syntax::{At, Column, Delete, Expression, ExpressionKind, Filter, Insert, Rows, Update};
-use crate::{Planner, Rejection};
 
 /// The rule of each column of an INSERT, if the column is encrypted.
 type Targets = Vec<Option<Arc<ColumnRule>>>;
@@ -19,19 +18,6 @@ fn stored_names(rule: &ColumnRule) -> String {
         .map(|stored| identifier(&stored.name))
         .collect();
     names.join(", ")
-}
-
-/// Returns the number of ASCII characters that a column type holds, if it is small enough to matter.
-fn column_capacity(sql_type: &str) -> Option<usize> {
-    let mut parts = sql_type.split(['(', ')']);
-    match parts.next()? {
-        "char" | "varchar" | "binary" | "varbinary" => parts.next()?.parse().ok(),
-        "tinytext" | "tinyblob" => Some(0xff),
-        "text" | "blob" => Some(0xffff),
-        "mediumtext" | "mediumblob" => Some(0xff_ffff),
-        "longtext" | "longblob" => None,
-        _ => Some(0),
-    }
 }
 
 impl Analysis<'_> {
@@ -332,39 +318,5 @@ impl Analysis<'_> {
         self.planner
             .check_capacity(rule, stored, ciphertext.as_ref().map_or(0, String::len))?;
         Ok(self.stored_value(value, ciphertext))
-    }
-}
-
-impl Planner {
-    /// Verifies that a ciphertext fits into its column. With IGNORE or a lenient SQL mode, a server
-    /// would store a prefix that cannot be decrypted.
-    pub(super) fn check_capacity(
-        &self,
-        rule: &ColumnRule,
-        stored: &StoredColumn,
-        length: usize,
-    ) -> Result<(), Rejection> {
-        let schema = self.schema();
-        let (_, table) = place(&self.rules, &schema, &rule.table);
-        let definition = table.and_then(|table| {
-            table
-                .columns
-                .iter()
-                .find(|column| is_same_name(&column.name, &stored.name))
-        });
-
-        if definition
-            .and_then(|column| column_capacity(&column.sql_type))
-            .is_some_and(|capacity| length > capacity)
-        {
-            return Err(Rejection::new(
-                1406,
-                b"22001",
-                format!("Data too long for column '{}'", rule.name),
-                format!("The column {} must hold {length} characters", stored.name),
-            ));
-        }
-
-        Ok(())
     }
 }

@@ -3,6 +3,23 @@
 use super::Column;
 use crate::Rejection;
 use crate::key::Key;
+use crate::lexer::{Kind, Lexed};
+use crate::syntax::Span;
+
+/// Returns the type of a column definition in the notation of `information_schema`.
+pub(crate) fn declared_type(lexed: &Lexed<'_>, attributes: Span) -> String {
+    let mut sql_type = lexed.name(attributes.from).to_lowercase();
+    let mut at = attributes.from + 1;
+    while at < attributes.to && lexed.kind(at) != Some(Kind::Word) {
+        sql_type += &String::from_utf8_lossy(lexed.text(at));
+        at += 1;
+    }
+
+    if lexed.is_any(at, &["UNSIGNED", "ZEROFILL"]) {
+        sql_type += " unsigned";
+    }
+    sql_type
+}
 
 /// Returns the smallest and the largest value of an integer type.
 pub(crate) fn integer_range(sql_type: &str) -> Option<(i128, i128)> {
