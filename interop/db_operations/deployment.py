@@ -49,10 +49,10 @@ class Proxy(Server):
         (self.files / "global.yaml").write_text(f"authority: {{users: [{users}]}}\n")
         (self.files / "database-bank.yaml").write_text(database)
 
-    def reload(self):
-        before = self.log().count("reloaded")
+    def reload(self, outcome="reloaded"):
+        before = self.log().count(outcome)
         self.send_signal(signal.SIGHUP)
-        eventually("the reload", lambda: self.log().count("reloaded") > before)
+        eventually("the reload", lambda: self.log().count(outcome) > before)
 
     def client(self, user="app"):
         return Client(self.port, user)

@@ -139,9 +139,18 @@ class Steps:
 
     def revoke_user(self):
         exported = self.proxy.client().value("EXPORT DATABASE CONFIGURATION")
+        self.proxy.write_files(exported)
+        self.proxy.reload()
+        self.other_proxy.write_files(exported)
+        self.other_proxy.reload()
+
         self.proxy.write_files(exported, "guest")
         self.proxy.reload()
-        # The other proxy's unchanged files must not undo the change.
+
+        # The other proxy's outdated files must not undo the change, whether or not they are edited.
+        self.other_proxy.write_files(exported, "visitor")
+        self.other_proxy.reload(outcome="would undo a change")
+        self.other_proxy.write_files(exported)
         self.other_proxy.reload()
         guest = self.other_proxy.client("guest")
         guest("BEGIN", "INSERT INTO transfer VALUES (-3, 0, 1, 1)")

@@ -1,5 +1,6 @@
 //! Configuration files as text, which proxies can store, compare, edit and export.
 
+use std::collections::HashMap;
 use std::path::Path;
 
 use diwan_document::{Node, TAG, Value, parse};
@@ -53,6 +54,24 @@ pub(crate) fn fingerprint(files: &[ConfigFile]) -> String {
         .iter()
         .for_each(|file| hash.update(file.text.as_bytes()));
     hex::encode(&hash.finish().as_ref()[..16])
+}
+
+/// Returns whether `edited` lacks an addition or a removal of a line that led from `base` to `current`.
+pub(crate) fn omits_changes(
+    base: &[ConfigFile],
+    current: &[ConfigFile],
+    edited: &[ConfigFile],
+) -> bool {
+    let mut line_counts = HashMap::<&str, [usize; 3]>::new();
+    for (version, files) in [base, current, edited].into_iter().enumerate() {
+        for line in files.iter().flat_map(|file| file.text.lines()) {
+            line_counts.entry(line).or_default()[version] += 1;
+        }
+    }
+
+    line_counts
+        .values()
+        .any(|[base, current, edited]| current != base && edited == base)
 }
 
 /// Returns whether a file has rules for tables. Before 5.3, `rules` also held the global settings.

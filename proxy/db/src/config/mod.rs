@@ -10,7 +10,7 @@ mod url;
 
 use std::fmt;
 
-pub(crate) use file::{ConfigFile, edit_database, export_database, fingerprint};
+pub(crate) use file::{ConfigFile, edit_database, export_database, fingerprint, omits_changes};
 pub use groups::{Group, InTransaction, LoadBalancer};
 pub use reader::load;
 pub(crate) use reader::read_files;

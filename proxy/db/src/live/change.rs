@@ -11,7 +11,7 @@ use super::register::{self, Transition, Version};
 use super::stored::Stored;
 use super::{ChangeError, Live};
 use crate::cluster::{Cluster, Scan, Verification};
-use crate::config::{ConfigFile, edit_database};
+use crate::config::{ConfigFile, edit_database, omits_changes};
 use crate::{SharedLogs, StartError};
 
 /// Maximum wait for the other proxies. The lease of one that has stopped expires earlier.
@@ -24,6 +24,11 @@ impl Live {
     pub(crate) async fn reload(&self, files: Vec<ConfigFile>) -> Result<(), StartError> {
         let mut loaded = self.loaded_files.lock().await;
         let edit = |stored: &mut Stored| {
+            let is_superseded = !stored.is_based_on(&loaded) && !stored.is_based_on(&files);
+            if *loaded != files && is_superseded && omits_changes(&loaded, &stored.files, &files) {
+                return Err(ChangeError::OutdatedFiles);
+            }
+
             if *loaded != files || !stored.includes(&files) {
                 stored.load(files.clone());
             } else if !stored.is_based_on(&files) {

@@ -36,6 +36,11 @@ pub enum ChangeError {
         "the proxies of this log store serve the database {0}, which these files lack: use another log store, or remove it with a reload of a running proxy"
     )]
     MissingDatabase(String),
+    /// The files were edited from a version that another proxy has since replaced.
+    #[error(
+        "these files would undo a change that another proxy has loaded: copy that proxy's files, reload, and repeat the edit"
+    )]
+    OutdatedFiles,
     /// Another proxy was faster.
     #[error("another proxy is changing the configuration; try again")]
     Concurrent,
