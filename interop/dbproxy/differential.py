@@ -426,16 +426,22 @@ def functions_and_locks(session):
         CREATE FUNCTION twice(a INT) RETURNS INT DETERMINISTIC RETURN 2 * a
         CREATE FUNCTION current_number() RETURNS INT READS SQL DATA RETURN (SELECT v FROM s)
         CREATE FUNCTION next_number() RETURNS INT DETERMINISTIC BEGIN UPDATE s SET v = v + 1; RETURN current_number(); END
+        CREATE VIEW doubled AS SELECT id, twice(v) AS v FROM s
+        CREATE VIEW numbered AS SELECT next_number() AS number
+        CREATE VIEW nested AS SELECT number FROM numbered
+        SELECT t.id, doubled.v FROM t JOIN doubled ON doubled.id = t.n
         SELECT shop.twice(n) FROM t WHERE id = 1
         SELECT id, current_number() FROM t WHERE twice(n) > 4
         BEGIN
         UPDATE t SET n = next_number() WHERE id = 2
         SET @number = next_number()
         SELECT next_number(), @number
+        SELECT * FROM nested
         SELECT SUM(twice(n)) FROM t
     """)
     one.rejected("SELECT current_number() FROM t JOIN u ON u.id = t.n", "session's changes")
     one.rejected("SELECT next_number() FROM t JOIN u ON u.id = t.n", "side effects")
+    one.rejected("SELECT number FROM t JOIN nested ON number = t.n", "side effects")
     one.succeeds("""
         ROLLBACK
         SELECT * FROM s

@@ -115,7 +115,14 @@ pub fn fuzz_all(data: &[u8]) {
         let _ = planner.plan(b"SELECT * FROM t_a WHERE id = 1", &[], &context);
     }
     let _ = crate::json_expression(sql);
-    Schema::default().add_name("ds_0", &[None, Some(b"f"), Some(b"2"), None, Some(sql)]);
+    let mut schema = Schema::default();
+    schema.add("ds_0", &[Some(b"v"), Some(b"id"), Some(b"int")]);
+    schema.add_name("ds_0", &[None, Some(b"f"), Some(b"2"), None, Some(sql)]);
+    schema.add_name(
+        "ds_0",
+        &[Some(b"v"), Some(b"v"), Some(b"3"), None, Some(sql)],
+    );
+    schema.with_view_effects();
     let _ = Column::read(sql).map(|column| column.write());
     Column::negotiate_extended(&mut sql.to_vec(), 0, mode & 8 != 0);
 }

@@ -7,6 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::Rules;
+use functions::ViewCalls;
 pub(crate) use functions::{FunctionEffect, LOCK_FUNCTIONS, StoredFunction};
 pub(crate) use limits::{declared_type, integer_range, type_length};
 
@@ -15,11 +16,11 @@ pub(crate) use limits::{declared_type, integer_range, type_length};
 pub const SCHEMA_QUERY: &str = "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, COLLATION_NAME, IS_NULLABLE, \
      COLUMN_KEY, EXTRA, COLUMN_DEFAULT FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = DATABASE() ORDER BY TABLE_NAME, ORDINAL_POSITION";
 
-/// Query for the names of indexes, constraints and stored programs, and for the views that divide.
+/// Query for the names of indexes, constraints, stored programs and views.
 /// Pass its rows to [`Schema::add_name`], after those of [`SCHEMA_QUERY`].
 ///
 /// The third column is 1 for a CHECK constraint, 2 for a function and 3 for a view. The last two are
-/// the declared data access and the body of a function.
+/// the declared data access of a function, and the body of a function or view.
 pub const NAMES_QUERY: &str = "\
     SELECT DISTINCT CAST(TABLE_NAME AS BINARY), CAST(INDEX_NAME AS BINARY), 0, NULL, NULL \
     FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = DATABASE() \
@@ -28,8 +29,8 @@ pub const NAMES_QUERY: &str = "\
     UNION ALL SELECT NULL, CAST(ROUTINE_NAME AS BINARY), IF(ROUTINE_TYPE = 'FUNCTION', 2, 0), \
     CAST(SQL_DATA_ACCESS AS BINARY), CAST(IF(ROUTINE_TYPE = 'FUNCTION', ROUTINE_DEFINITION, NULL) AS BINARY) \
     FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = DATABASE() \
-    UNION ALL SELECT CAST(TABLE_NAME AS BINARY), CAST(TABLE_NAME AS BINARY), 3, NULL, NULL \
-    FROM information_schema.VIEWS WHERE TABLE_SCHEMA = DATABASE() AND VIEW_DEFINITION LIKE '% / %' \
+    UNION ALL SELECT CAST(TABLE_NAME AS BINARY), CAST(TABLE_NAME AS BINARY), 3, NULL, CAST(VIEW_DEFINITION AS BINARY) \
+    FROM information_schema.VIEWS WHERE TABLE_SCHEMA = DATABASE() \
     UNION ALL SELECT NULL, CAST(TRIGGER_NAME AS BINARY), 0, NULL, NULL \
     FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = DATABASE() ORDER BY 1, 2, 3";
 
@@ -51,6 +52,10 @@ pub struct Schema {
     programs: HashMap<String, Arc<str>>,
     /// The stored functions, by their lower-case names.
     functions: HashMap<String, StoredFunction>,
+    /// The views, by their lower-case names.
+    views: HashMap<String, ViewCalls>,
+    /// The views that write or lock when they are read.
+    view_effects: HashMap<String, FunctionEffect>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -248,7 +253,9 @@ impl Schema {
             return;
         };
         if text(2).as_deref() == Some("3") {
-            table.has_quotients = true;
+            table.has_quotients = text(4).is_some_and(|definition| definition.contains(" / "));
+            let view = self.views.entry(name).or_default();
+            view.add(row.get(4).copied().flatten());
             return;
         }
 

@@ -53,6 +53,16 @@ const FUNCTIONS: [(&str, &str); 4] = [
     ("next_code", "RETURN CONCAT('c', next_number())"),
 ];
 
+/// Views with their definitions. The proxy's account cannot read the last one.
+const VIEWS: [(&str, &str); 6] = [
+    ("tidy_view", "select `shop_1`.`tidy`('it\\'s') AS `id`"),
+    ("reading_view", "select `current_number`() AS `id`"),
+    ("writing_view", "select `next_code`() AS `id`"),
+    ("nested_view", "select `id` from `shop_1`.`writing_view`"),
+    ("foreign_view", "select `other`.`unknown`() AS `id`"),
+    ("hidden_view", ""),
+];
+
 /// Returns the rules with their optional settings.
 fn tuned_rules() -> String {
     RULES.replace("# ", "")
@@ -84,6 +94,12 @@ fn shop(rules: &str) -> Planner {
                 Some(body.as_bytes()),
             ],
         );
+    }
+    for (name, definition) in VIEWS {
+        let column = [name, "id", "int"];
+        let view = [name, name, "3", "", definition];
+        schema.add("ds_1", &column.map(|value| Some(value.as_bytes())));
+        schema.add_name("ds_1", &view.map(|value| Some(value.as_bytes())));
     }
 
     crate::planner(
@@ -166,6 +182,23 @@ fn only_functions_without_side_effects_are_federated() {
         FUNCTIONS.map(|(name, _)| federate(name)),
         [Some(false), Some(true), None, None]
     );
+}
+
+#[test]
+fn a_view_has_the_side_effects_of_its_functions() {
+    for (index, (view, _)) in VIEWS.into_iter().enumerate() {
+        let has_side_effects = index >= 2;
+
+        let access = plan(&format!("SELECT * FROM {view}")).unwrap().access;
+        assert_eq!(access == Access::Write, has_side_effects, "{view}");
+
+        let join = format!("SELECT sale.id FROM sale JOIN {view} v ON v.id = sale.seller");
+        let federation = shop(RULES).federate(join.as_bytes(), &[], &Context::default(), true);
+        assert_eq!(federation.is_err(), has_side_effects, "{view}");
+
+        let definition = plan(&format!("SHOW CREATE VIEW {view}")).unwrap();
+        assert_ne!(definition.access, Access::Write, "{view}");
+    }
 }
 
 #[test]

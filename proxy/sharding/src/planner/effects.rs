@@ -54,7 +54,7 @@ pub(super) struct Effects<'a> {
     pub counts_rows: bool,
     /// The calls of stored functions, each with the token of its name.
     pub functions: Vec<(At, &'a StoredFunction)>,
-    /// The strongest effect of the stored functions and sequences that the statement uses.
+    /// The strongest effect of the stored functions, views and sequences that the statement uses.
     pub function_effect: FunctionEffect,
 }
 
@@ -96,6 +96,10 @@ impl<'a> Effects<'a> {
                 Kind::Word => effects.counts_rows |= lexed.is(at, "SQL_CALC_FOUND_ROWS"),
                 _ => {}
             }
+        }
+
+        if let Some(effect) = schema.view_effect(lexed) {
+            effects.add_effect(effect);
         }
         if effects.sets_last_id {
             // The server has the session's value then, and tracks it within the statement.

@@ -28,7 +28,7 @@ use crate::names::{Names, TableLocation};
 use crate::rewrite::Written;
 use crate::route_template::RouteTemplates;
 use crate::rules::{Options, Rules};
-use crate::schema::Schema;
+use crate::schema::{FunctionEffect, Schema};
 use crate::syntax::{self, Statement, TableName};
 use crate::{
     Access, Action, CatalogRead, CatalogRows, Command, Context, FoundRows, LastId, LogicalNames,
@@ -86,7 +86,9 @@ impl Planner {
                 && !options.has_other_databases,
             is_mariadb: options.is_mariadb,
             names: Arc::new(names),
-            schema: RwLock::new(Arc::new(options.schema.with_exact_keys(&rules))),
+            schema: RwLock::new(Arc::new(
+                options.schema.with_exact_keys(&rules).with_view_effects(),
+            )),
             rules,
             database: options.database,
             keys: Keys::new(options.worker, options.seed),
@@ -138,7 +140,7 @@ impl Planner {
 
     /// Replaces the table metadata.
     pub fn set_schema(&self, schema: Schema) {
-        let schema = schema.with_exact_keys(&self.rules);
+        let schema = schema.with_exact_keys(&self.rules).with_view_effects();
         *self.schema.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(schema);
     }
 
@@ -359,7 +361,10 @@ impl<'a> Request<'a> {
         let mut plan = Plan::new(Action::Run { parts, merge }, access);
         (plan.pins_connection, plan.sets_variables) = (effects.takes_lock, effects.sets_variables);
         // A stored function can read LAST_INSERT_ID().
-        if effects.sets_last_id || !effects.functions.is_empty() {
+        if effects.sets_last_id
+            || !effects.functions.is_empty()
+            || effects.function_effect >= FunctionEffect::Writes
+        {
             plan.last_id = LastId::OnServer;
         }
         if effects.counts_rows {

@@ -1,5 +1,6 @@
-//! Classification of stored functions. A server does not enforce the declared data access of a
-//! function, so its body is examined where the proxy's account can read it.
+//! Classification of stored functions, and of the views that call them. A server does not enforce
+//! the declared data access of a function, so its body is examined where the proxy's account can
+//! read it.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -48,8 +49,64 @@ pub(crate) struct StoredFunction {
     pub sources: Vec<Arc<str>>,
     /// The effect of the function's own statements.
     effect: FunctionEffect,
-    /// Lower-case names of the functions that the body calls.
-    callees: BTreeSet<String>,
+    references: References,
+}
+
+/// The lower-case names in the body of a function or the definition of a view.
+#[derive(Clone, Debug, Default)]
+struct References {
+    functions: BTreeSet<String>,
+    /// All other identifiers, any of which may name a view.
+    identifiers: BTreeSet<String>,
+}
+
+impl References {
+    fn add(&mut self, lexed: &Lexed<'_>) {
+        for at in (0..lexed.tokens.len()).filter(|&at| lexed.is_identifier(at)) {
+            let names = if lexed.is(at + 1, "(") {
+                &mut self.functions
+            } else {
+                &mut self.identifiers
+            };
+            names.insert(lexed.name(at).to_lowercase());
+        }
+    }
+}
+
+/// The calls that reading a view causes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ViewCalls {
+    /// The effect of the built-in functions in the definition.
+    effect: FunctionEffect,
+    references: References,
+    /// The functions that are named with a database, which may be another one.
+    qualified_functions: BTreeSet<String>,
+    /// Whether the proxy's account cannot read the definition, so that it may call any function.
+    is_hidden: bool,
+}
+
+impl ViewCalls {
+    /// Adds the definition on one data source.
+    pub(super) fn add(&mut self, definition: Option<&[u8]>) {
+        let definition = definition.filter(|definition| !definition.is_empty());
+        let lexed = definition.and_then(|sql| Lexed::read(sql, &Context::default()).ok());
+        let Some(lexed) = lexed else {
+            self.is_hidden = true;
+            return;
+        };
+
+        self.references.add(&lexed);
+        for name in (1..lexed.tokens.len()).filter(|&at| lexed.is(at + 1, "(")) {
+            if lexed.is_any(name, &LOCK_FUNCTIONS) {
+                self.effect = FunctionEffect::Locks;
+            } else if lexed.is_any(name, &["NEXTVAL", "SETVAL"]) {
+                self.effect = self.effect.max(FunctionEffect::Writes);
+            } else if lexed.is(name - 1, ".") {
+                self.qualified_functions
+                    .insert(lexed.name(name).to_lowercase());
+            }
+        }
+    }
 }
 
 impl StoredFunction {
@@ -80,14 +137,10 @@ impl StoredFunction {
         };
         let lexed = Lexed::read(&body, &context).ok()?;
 
-        let tokens = 0..lexed.tokens.len();
-        let calls = tokens
-            .clone()
-            .filter(|&at| lexed.is_identifier(at) && lexed.is(at + 1, "("));
-        self.callees
-            .extend(calls.map(|at| lexed.name(at).to_lowercase()));
-
-        tokens.map(|at| token_effect(&lexed, at)).max()
+        self.references.add(&lexed);
+        (0..lexed.tokens.len())
+            .map(|at| token_effect(&lexed, at))
+            .max()
     }
 }
 
@@ -114,16 +167,79 @@ impl Schema {
         self.functions.get(&name.to_lowercase())
     }
 
-    /// Returns the effect of a function, including that of the functions that it calls.
+    /// Returns the effect of a function, including that of the functions and views that it uses.
     pub(crate) fn function_effect(&self, function: &StoredFunction) -> FunctionEffect {
-        let mut effect = FunctionEffect::Computes;
-        let mut visited = HashSet::new();
-        let mut pending = vec![function];
+        function
+            .effect
+            .max(self.referenced_effect(&function.references))
+    }
 
-        while let Some(function) = pending.pop() {
-            effect = effect.max(function.effect);
-            let callees = function.callees.iter().filter(|name| visited.insert(*name));
-            pending.extend(callees.filter_map(|name| self.functions.get(name)));
+    /// Finds the views that write or lock when they are read. Call it after the last row is added.
+    pub(crate) fn with_view_effects(mut self) -> Self {
+        let effects = self.views.iter().filter_map(|(name, view)| {
+            let effect = self
+                .direct_effect(view)
+                .max(self.referenced_effect(&view.references));
+            (effect >= FunctionEffect::Writes).then(|| (name.clone(), effect))
+        });
+        self.view_effects = effects.collect();
+        self
+    }
+
+    /// Returns the strongest side effect of the views that a statement names.
+    pub(crate) fn view_effect(&self, lexed: &Lexed<'_>) -> Option<FunctionEffect> {
+        // These statements use a view's definition, but do not evaluate it.
+        if self.view_effects.is_empty() || lexed.is_any(0, &["SHOW", "DESC", "DESCRIBE", "LOCK"]) {
+            return None;
+        }
+
+        (0..lexed.tokens.len())
+            .filter(|&at| lexed.is_identifier(at))
+            .filter_map(|at| self.view_effects.get(&lexed.name(at).to_lowercase()))
+            .copied()
+            .max()
+    }
+
+    /// Returns the effect of a view that its references do not show.
+    fn direct_effect(&self, view: &ViewCalls) -> FunctionEffect {
+        if view.is_hidden {
+            let effects = self.functions.values().map(|function| function.effect);
+            return effects.fold(view.effect, FunctionEffect::max);
+        }
+
+        // The body of another database's function is unknown.
+        let mut qualified_functions = view.qualified_functions.iter();
+        if qualified_functions.all(|name| self.functions.contains_key(name)) {
+            view.effect
+        } else {
+            view.effect.max(FunctionEffect::Writes)
+        }
+    }
+
+    /// Returns the strongest effect of all functions and views that are reachable from `start`.
+    fn referenced_effect(&self, start: &References) -> FunctionEffect {
+        let mut effect = FunctionEffect::Computes;
+        let mut visited_functions = HashSet::new();
+        let mut visited_views = HashSet::new();
+        let mut pending = vec![start];
+
+        while let Some(references) = pending.pop() {
+            for name in &references.functions {
+                if let Some(function) = self.functions.get(name)
+                    && visited_functions.insert(name)
+                {
+                    effect = effect.max(function.effect);
+                    pending.push(&function.references);
+                }
+            }
+            for name in &references.identifiers {
+                if let Some(view) = self.views.get(name)
+                    && visited_views.insert(name)
+                {
+                    effect = effect.max(self.direct_effect(view));
+                    pending.push(&view.references);
+                }
+            }
         }
         effect
     }
