@@ -602,9 +602,9 @@ def copies_keep_their_values(session):
         ALTER TABLE u ADD due DATE DEFAULT '2026-02-31'
         SET time_zone = 'Test/Autumn', sql_mode = DEFAULT
         SELECT id, due FROM u
-        SET sql_mode = 'ALLOW_INVALID_DATES'
         SELECT t.id, u.id FROM t JOIN u ON u.due = t.d
-        SET sql_mode = DEFAULT
+        SELECT t.id, u.id FROM t JOIN u ON u.due = t.d WHERE t.id IN (2, 3)
+        SELECT id FROM t WHERE d IN (SELECT due FROM u WHERE id = 7)
         ALTER TABLE u DROP due
         SELECT id, ts FROM t ORDER BY ts
         SELECT COUNT(DISTINCT ts), MIN(ts) FROM t WHERE id > 20

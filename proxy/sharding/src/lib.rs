@@ -46,7 +46,7 @@ pub use placement::{PlacementCheck, Requirement};
 pub use plan::*;
 pub use planner::{
     Federation, Fragment, FragmentRows, JoinKeys, Keys, LimitedWrite, Planner, Qualifier, Subquery,
-    Worker, WriteStep, json_expression,
+    Worker, WriteStep, is_invalid_date, json_expression,
 };
 pub use privileges::Denial;
 pub use protection::{Backfill, Protected, ResultRules, ValueError, ValueRule};

@@ -38,7 +38,7 @@ use cache::Cache;
 use effects::Effects;
 pub use federation::{
     Federation, Fragment, FragmentRows, JoinKeys, LimitedWrite, Subquery, WriteStep,
-    json_expression,
+    is_invalid_date, json_expression,
 };
 pub use keys::{Keys, Worker};
 pub use qualifiers::Qualifier;

@@ -182,8 +182,8 @@ impl Session {
     }
 }
 
-/// Returns the condition to add to each of a fragment's queries. Without join keys, or with too
-/// many, there is one empty condition.
+/// Returns the condition to add to each of a fragment's queries. Without usable join keys,
+/// there is one empty condition.
 async fn key_conditions(
     scratch: &mut Scratch,
     keys: Option<&JoinKeys>,

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use diwan_mysql::{Kind, Malformed, Parameter, ServerError, read_binary_row};
-use diwan_sharding::{Column, Federation, Fragment, FragmentRows, Part, Value, json_expression};
+use diwan_sharding::{
+    Column, Federation, Fragment, FragmentRows, Part, Value, is_invalid_date, json_expression,
+};
 
 use super::Failure;
 use crate::Budget;
@@ -454,7 +456,8 @@ impl Scratch {
         self.flush().await
     }
 
-    /// Returns the values of a query as literals, or `None` if there are too many.
+    /// Returns the values of a query as literals, or `None` if there are too many or if a shard
+    /// might not match one of them.
     pub(super) async fn literals(
         &mut self,
         query: &str,
@@ -477,9 +480,18 @@ impl Scratch {
                     || bytes > KEYS_BYTES_MAX
                     || literals.write(&row, &mut literal).is_err()
             });
-            values
-                .iter_mut()
-                .for_each(|values| values.push(String::from_utf8_lossy(&literal).into_owned()));
+
+            let literal = String::from_utf8_lossy(&literal).into_owned();
+            if literals
+                .columns
+                .iter()
+                .any(|column| is_invalid_date(column, &literal))
+            {
+                values = None;
+            }
+            if let Some(values) = &mut values {
+                values.push(literal);
+            }
         }
         Ok(values)
     }

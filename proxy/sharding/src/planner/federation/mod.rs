@@ -32,7 +32,7 @@ use crate::schema::FunctionEffect;
 use crate::syntax::{Query, Span, Statement};
 use crate::{Argument, CatalogRead, Context, FoundRows, Part, Rejection, Value};
 pub use json::json_expression;
-pub use subquery::Subquery;
+pub use subquery::{Subquery, is_invalid_date};
 pub use writes::{LimitedWrite, WriteStep};
 
 /// Maximum number of temporary tables of one query, which is also MySQL's limit for a join.

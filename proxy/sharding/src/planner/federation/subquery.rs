@@ -106,7 +106,7 @@ impl Subquery {
             {
                 Some(value.clone())
             }
-            ([value], [column]) if !value.contains("-00") => {
+            ([value], [column]) if !is_invalid_date(column, value) => {
                 Some(format!("{}{value}", prefix(column)?))
             }
             _ => None,
@@ -152,6 +152,16 @@ impl Subquery {
         }
         written
     }
+}
+
+/// Returns whether the quoted value of a column is a date that the calendar lacks, such as
+/// `'2026-02-31'` or the zero date. A server can store it, but whether it accepts or matches the
+/// literal depends on the session's SQL mode.
+pub fn is_invalid_date(column: &Column, literal: &str) -> bool {
+    let has_date = [kind::DATE, kind::DATETIME, kind::TIMESTAMP].contains(&column.kind);
+    let date = literal.strip_prefix('\'').and_then(|text| text.get(..10));
+
+    has_date && date.is_some_and(|date| date.parse::<jiff::civil::Date>().is_err())
 }
 
 impl Request<'_> {
